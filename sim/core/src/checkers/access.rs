@@ -58,7 +58,8 @@ pub struct Access {
     outdated: BTreeMap<WatcherId, (Call, i64)>,
     /// The key of each lock or election contender, paired with each user that has made a call for that key.
     entrants: BTreeSet<(Text, Text)>,
-    /// The contender's key for each lock or election step that a member has proposed.
+    /// For each step of a lock or an election that a member has proposed, the key of the contender that the step is
+    /// for.
     steps: BTreeMap<OpId, Text>,
 }
 
@@ -291,8 +292,8 @@ impl Access {
         Ok(NOTHING)
     }
 
-    /// For a watch that was permitted at log index `index`: if its user had lost the permission by the time the member
-    /// started, returns the last revision before that loss.
+    /// Takes a watch that was permitted at log index `index`. If the watch's user had lost that permission by the time
+    /// the member started, returns the last revision before the loss.
     fn last_visible(&self, call: &Call, index: usize) -> Option<i64> {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);
@@ -306,8 +307,8 @@ impl Access {
         moments.any(|(_, state)| !state.users.is_enabled)
     }
 
-    /// The model states in which the member may have checked the call's permissions, each with its log index. The
-    /// member's latest state comes first.
+    /// Returns the model states in which the member may have checked the call's permissions, each with its log index.
+    /// The member's latest state comes first.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
         // The keys of a lease come from the leader, which may be ahead of this member.
@@ -316,7 +317,7 @@ impl Access {
         indexes.filter(move |index| *index >= index_min).filter_map(|index| Some((index, self.states.get(index)?)))
     }
 
-    /// Every result that the member may get from checking the call's token in this state. For a simple token, the
+    /// Returns every result that the member may get when it checks the call's token in `state`. For a simple token, the
     /// member has to wait until it has applied the login.
     fn callers(&self, call: &Call, state: &State) -> Vec<Result<Option<Identity>, Refusal>> {
         let users = &state.users;
@@ -342,7 +343,7 @@ impl Access {
         callers.any(|caller| self.replay.model.decide(&call.request, caller.as_ref(), state).is_ok())
     }
 
-    /// Whether the call's user could make the request with a new token.
+    /// Whether the call's user would be permitted to make `request` in `state`, given a fresh token.
     fn has_right(&self, call: &Call, request: &Request, state: &State) -> bool {
         let user = call.token.as_ref().map(|token| token.user.clone());
         let caller = user.map(|user| Identity { user, revision: state.users.revision });

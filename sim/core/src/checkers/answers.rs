@@ -36,7 +36,8 @@ pub struct Answers {
     deposed_ns: u64,
     has_users: bool,
     replay: LogReplay,
-    /// The model's state after each log index, starting with index 0, and when the first member applied that index.
+    /// The model's state after each log index, starting with index 0. Each state comes with the time at which the first
+    /// member applied that index.
     states: Vec<(Nanos, State)>,
     pasts: MemberPasts,
     calls: BTreeMap<OpId, Call>,
@@ -163,7 +164,7 @@ impl Answers {
         })
     }
 
-    /// Looks for a moment during the call at which `is_right` holds for the model's state and the member.
+    /// Checks that there was a moment during the call at which `is_right` held for the model's state and the member.
     fn find_moment(&self, call: &Call, is_right: impl Fn(&State, &Member) -> bool) -> Result<(), Expected> {
         let past = self.pasts.since(call.node, call.since);
         let is_new = |member: &Member| member.raft.applied >= call.index_min;

@@ -37,11 +37,11 @@ use crate::{
 
 const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
-/// The least number of failed writes that counts as an outage. Fewer prove nothing, because a write also fails if its
-/// client's connection breaks.
+/// The least number of failed writes that counts as an outage. Fewer failures prove nothing, because a write also fails
+/// if its client's connection breaks.
 const FAILED_MIN: u64 = 5;
-/// A write that fails within this many nanoseconds was never sent, because that is only enough time for a few steps of
-/// the client's own tasks.
+/// A write that fails within this many nanoseconds was never sent. This time is only enough for a few steps of the
+/// client's own tasks.
 const UNSENT_NS: u64 = 2_000;
 const CAUGHT_UP: u64 = 20;
 const ENDED: u64 = 3;
@@ -50,9 +50,9 @@ pub struct Availability {
     /// An election timeout, in simulated nanoseconds.
     election_ns: u64,
     heartbeat_ns: u64,
-    /// How long a peer's stream may be silent before a member reopens it, in simulated nanoseconds.
+    /// The time for which a peer's stream may be silent before a member reopens the stream, in simulated nanoseconds.
     silence_ns: u64,
-    /// When a process last ended. Its peers may not have noticed yet.
+    /// The last time at which a process ended. The peers of that process may not have noticed yet.
     process_ended_at: Nanos,
     healthy: Healthy,
     latest_config: LatestConfig,
@@ -60,7 +60,7 @@ pub struct Availability {
     /// The start and the end of the last unbroken period in which lost packets cut the leader off from a quorum.
     cut_off: (Nanos, Nanos),
     members: PerNode<Member>,
-    /// When a majority last agreed on a leader.
+    /// The last time at which a majority agreed on a leader.
     agreed_at: Nanos,
     /// The highest term of any member at the moment when the set of healthy members last changed.
     highest_term: u64,
@@ -73,17 +73,17 @@ pub struct Availability {
     /// timeouts, plus one older entry.
     committed: VecDeque<(Nanos, u64)>,
     checked_at: Nanos,
-    /// The index of the entry that the leader must commit next to pass the check, and a time at which this entry was
-    /// already in the leader's log.
+    /// The index of the next entry that the leader is required to commit, and a time at which that entry was already in
+    /// the leader's log.
     awaited: (u64, Nanos),
     /// The member and the time of each open write.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
-    /// For each client and node, when the first of the client's writes returned from the node after the node became
+    /// For each client and node, the time of the client's first write result from that node since the node became
     /// healthy.
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
-    /// When a write last succeeded.
+    /// The last time at which a write succeeded.
     served_at: Nanos,
-    /// The writes that were called since `served_at` and failed: when the first one was called, and how many there are.
+    /// The failed writes among those called since `served_at`, as the call time of the first one and their count.
     failed_writes: Option<(Nanos, u64)>,
 }
 
@@ -251,8 +251,8 @@ impl Availability {
         Violation::new("the cluster", expected, got).report()
     }
 
-    /// Whether this write was called before the client's first write returned from the node. Only returns since the
-    /// node became healthy count.
+    /// Whether this write began before the client got its first write result from the node. Only results since the node
+    /// became healthy count.
     fn is_first_write(&mut self, op: OpId, node: NodeNumber, called_at: Nanos, now: Nanos) -> bool {
         let first = self.first_returns.entry((op.client(), node)).or_insert(now);
         if self.healthy.since(node).is_none_or(|since| *first < since) {
@@ -272,8 +272,8 @@ impl Availability {
         }
     }
 
-    /// Whether lost packets have recently cut the leader off from a quorum for a whole election timeout. The timeout is
-    /// counted from the last heartbeat before the cut.
+    /// Whether lost packets have recently cut the leader off from a quorum for a whole election timeout. That timeout
+    /// starts at the last heartbeat before the packets were lost.
     fn was_cut_off(&self, now: Nanos) -> bool {
         let (begun, ended) = self.cut_off;
         ended.min(now).0 + self.heartbeat_ns >= begun.0 + self.election_ns && !self.has_passed(1, ended, now)

@@ -56,12 +56,12 @@ pub struct BoundedLatency {
     latest_config: LatestConfig,
     delays: NetworkDelays,
     replay: LogReplay,
-    /// When each node last started.
+    /// The time at which each node last started.
     started_at: PerNode<Nanos>,
     /// The member that each client currently calls, and the client's first call to that member.
     connected: BTreeMap<u64, (NodeNumber, OpId)>,
-    /// When each client last got an answer. A late answer from a member that the client has already moved away from
-    /// does not count.
+    /// The time at which each client last got an answer. A late answer from a member that the client has already moved
+    /// away from does not count.
     answered_at: BTreeMap<u64, Nanos>,
     /// The open `Observe` calls. The client decides when such a call returns, so its answer may have arrived long
     /// before it returns.
@@ -304,7 +304,7 @@ fn asks_all_members(model: &Model, request: &Request) -> bool {
     matches!(request, Request::Auth(request) if request.changes()) && !model.state().users.is_enabled
 }
 
-/// Whether no correct member could answer in the model's present state.
+/// Whether even a correct member would have to make this request wait, given the model's current state.
 fn must_wait(model: &Model, request: &Request) -> bool {
     let state = model.state();
     let first = |name: &str| concurrency::first(&model.store, name, state.revision);

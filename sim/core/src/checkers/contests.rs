@@ -35,7 +35,7 @@ pub struct Contests {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The model's state when the call began, and after each entry since then.
+    /// The model's states during the call: the state at its start, and then the state after each log entry.
     states: Vec<State>,
 }
 

@@ -25,11 +25,11 @@ use crate::history::{
 pub struct ExpectedOutage {
     expected_outcome: ExpectedOutcome,
     latest_config: LatestConfig,
-    /// Why each node's process ended by itself; `None` while it runs.
+    /// The reason why each node's process ended by itself. `None` while the process runs.
     exits: PerNode<Option<ExitKind>>,
     /// The calls that began during the current outage. `None` if there is no outage.
     calls: Option<BTreeSet<OpId>>,
-    /// When the last outage began.
+    /// The time at which the last outage began.
     since: Nanos,
     election_ms: u64,
     /// Whether the outage happened as the scenario expects it.

@@ -15,8 +15,9 @@ use crate::{
     model::{self, Refusal},
 };
 
-/// How many times in a row a client may be told to log in before this counts as a failure. A client may try its own
-/// token, then a newer token of another client, and then a token from a member that restarts.
+/// The number of times in a row that a client may be told to log in before this counts as a failure. Several logins may
+/// be needed, because a client may try its own token, then a newer token of another client, and then a token from a
+/// member that restarts.
 const LOG_INS_MAX: u64 = 3;
 
 pub struct FailedCalls {
@@ -24,7 +25,7 @@ pub struct FailedCalls {
     failed: u64,
     /// Writes without an answer so far.
     writes: BTreeSet<OpId>,
-    /// How often in a row each client was told to log in.
+    /// For each client, the number of times in a row that it was told to log in.
     log_ins: BTreeMap<u64, u64>,
 }
 

@@ -28,8 +28,8 @@ use crate::history::{
     Text, Txn,
 };
 
-/// How many configurations (states of the search) the search may visit for each call in the history. A correct history
-/// needs little more than one for each call.
+/// The number of configurations (states of the search) that the search may visit for each call in the history. A
+/// correct history needs little more than one for each call.
 const CONFIGURATIONS_PER_CALL: u64 = 500;
 const CONFIGURATIONS_MIN: u64 = 20_000;
 
@@ -126,7 +126,8 @@ impl Checker for KeyLinearizability {
     }
 }
 
-/// Adds each key that a put or a single-key read names to the keys that are checked. No other key can ever exist.
+/// Starts a history in `keys` for each key that the request puts, or reads as a single key. A key that no request puts
+/// can never exist.
 fn add_keys(
     request: &Request,
     keys: &mut BTreeMap<Text, Vec<Operation<KeyOp>>>,
@@ -240,7 +241,7 @@ fn value(kv: &KeyValue) -> (Text, i64) {
     (kv.value.clone(), kv.version)
 }
 
-/// What the call did to this key, according to its answer.
+/// Returns the steps that the call took on this key, according to the call's answer.
 fn answered(request: &Request, answer: &Body, key: &Text) -> Vec<Step> {
     let mut steps = Vec::new();
     if let (Request::Txn(txn), Body::Txn { succeeded, .. }) = (request, answer) {
@@ -276,7 +277,7 @@ fn add_answered(request: &Request, answer: &Body, key: &Text, steps: &mut Vec<St
     }
 }
 
-/// What a call without an answer may have done to this key.
+/// Returns the alternative sequences of steps that a call without an answer may have taken on this key.
 fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
     match request {
         Request::Put(put) if put.key == *key => {
@@ -310,8 +311,8 @@ fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
     }
 }
 
-/// What the compares of a transaction reveal about this key. If a transaction with several compares has failed, it is
-/// not known which compare failed.
+/// Returns what the compares of a transaction reveal about this key. If a transaction with several compares has failed,
+/// it is not known which compare failed.
 fn compared(txn: &Txn, succeeded: bool, key: &Text) -> impl Iterator<Item = Step> {
     let is_known = succeeded || txn.compares.len() == 1;
     txn.compares.iter().filter(move |_| is_known).filter_map(move |compare| {
@@ -326,7 +327,8 @@ fn compared(txn: &Txn, succeeded: bool, key: &Text) -> impl Iterator<Item = Step
     })
 }
 
-/// Whether the answer has the present value of the key. Reads of several keys are left to `strict_serializability`.
+/// Whether the range reads the current value of a single key. Reads of several keys are left to
+/// `strict_serializability`.
 fn is_plain(range: &Range) -> bool {
     range.keys.end.is_none() && range.revision <= 0 && !range.keys_only && !range.count_only && !range.has_bounds()
 }

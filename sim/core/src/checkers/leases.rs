@@ -44,12 +44,12 @@ pub struct Leases {
     delays: NetworkDelays,
     /// The last entry that each node has applied.
     applied: PerNode<u64>,
-    /// When each node last became leader.
+    /// The time at which each node last became leader.
     elected_at: PerNode<Nanos>,
     /// Open `TimeToLive` calls, each with its lease and the lease's last renewal before the call.
     questions: BTreeMap<OpId, (i64, Stamp)>,
-    /// Open `TimeToLive` calls, whether or not their lease has a known renewal. Each has its lease, and the highest
-    /// remaining TTL in seconds that a leader has reported for it since the call began.
+    /// All open `TimeToLive` calls, even for leases without a known renewal. Each call is stored with its lease, and
+    /// with the highest remaining TTL, in seconds, that a leader has reported for the lease since the call began.
     told: BTreeMap<OpId, (i64, Option<i64>)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
@@ -59,9 +59,9 @@ pub struct Leases {
     revocations: BTreeMap<u64, (i64, bool)>,
     /// Clients' revoke calls that no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
-    /// When the alarm CORRUPT was last seen.
+    /// The last time at which the CORRUPT alarm was seen.
     alarmed_at: Nanos,
-    /// When the checker last looked for overdue leases.
+    /// The time at which the checker last looked for overdue leases.
     checked_at: Nanos,
     last: Nanos,
 }
@@ -84,14 +84,14 @@ struct State {
     ttl_ms: u64,
     /// The index of the entry that granted the lease.
     index: u64,
-    /// When the first member applied that entry.
+    /// The time at which the first member applied the grant.
     granted_at: Nanos,
-    /// When the last successful grant or renewal was called.
+    /// The moment at which the last successful grant or renewal call began.
     renewed: Option<Stamp>,
-    /// The last time at which a client tried to renew the lease, a client got an answer about it, or a leader renewed
-    /// it.
+    /// The time of the last activity on the lease: a client tried to renew it, a client got an answer about it, or a
+    /// leader renewed it.
     touched: Nanos,
-    /// When the lease was revoked, and whether that was because it had expired.
+    /// The moment at which the lease was revoked, and whether the reason was its expiry.
     ended: Option<(Stamp, bool)>,
 }
 

@@ -49,7 +49,7 @@ struct PendingRequest {
     target_led: bool,
 }
 
-/// What became of the operators' requests, keyed by request number. The log index is not known for a request that a
+/// The outcomes of the operators' requests, keyed by request number. The log index is not known for a request that a
 /// member has forwarded to the leader.
 #[derive(Default)]
 struct Outcomes {
@@ -92,7 +92,7 @@ impl Config {
         self.voters.union(&self.learners).copied().collect()
     }
 
-    /// How many members differ between the two memberships.
+    /// Returns the number of members that differ between the two memberships.
     fn distance(&self, other: &Config) -> usize {
         let is_same = |id: &&u64| {
             self.voters.contains(id) == other.voters.contains(id)
@@ -226,7 +226,7 @@ impl Membership {
         Ok(CHECKED)
     }
 
-    /// Checks the membership with which a node continues from a snapshot at this index.
+    /// Checks the membership that a node has loaded from a snapshot at this index.
     fn continued(&mut self, node: NodeNumber, how: &str, index: u64, members: &Members) -> Finding {
         let Members { voters, learners, removed } = members;
         let now = Config::new(voters, learners);

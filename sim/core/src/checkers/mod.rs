@@ -70,13 +70,13 @@ pub struct CheckerConfig {
     pub recovery_bound_ms: u64,
     /// Without faults, a call must return within this many simulated milliseconds.
     pub latency_bound_ms: u64,
-    /// How many calls may fail; `None` if that does not matter.
+    /// The maximum number of calls that may fail. `None` if there is no limit.
     pub failed_calls_max: Option<u64>,
     pub limits: Limits,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
     pub watch_progress_ms: u64,
-    /// How much history the leader keeps, if it compacts.
+    /// The amount of history that the leader keeps when it compacts. `None` if it does not compact.
     pub retention: Option<Retention>,
     /// Whether the data may reach the quota.
     pub has_quota: bool,
@@ -101,7 +101,7 @@ pub struct CheckerConfig {
     /// Whether some processes run an earlier release. It reports fewer events, and does not follow some rules that were
     /// introduced later.
     pub has_earlier_release: bool,
-    /// How the scenario expects the run to end.
+    /// The way in which the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
 }
 
@@ -116,7 +116,8 @@ impl CheckerConfig {
     }
 }
 
-/// Creates a checker, or returns `None` if the scenario does not expect its guarantee to hold.
+/// A function that creates a checker, or returns `None` if the scenario does not expect that checker's guarantee to
+/// hold.
 type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 
 /// Every checker by its name. Reports, rows of sweeps and `docs/reference/guarantees.md` use these names, so they do
@@ -163,8 +164,9 @@ pub const CHECKERS: [(&str, Make); 26] = [
     }),
 ];
 
-/// The checkers that are left out of the results if they had nothing to check. They look only at events that certain
-/// faults record, or at messages that a member need not send, and it is up to the scenario to require such events.
+/// The checkers that are left out of the results if they had nothing to check. These checkers look only at events that
+/// certain faults record, or at messages that a member need not send. A scenario that needs those events must require
+/// them itself.
 const OPTIONAL: [&str; 5] = ["watch_progress", "queues", "trials", "copies", "preconditions"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
@@ -215,7 +217,7 @@ struct Running {
     name: &'static str,
     checker: Box<dyn Checker>,
     counts: Counts,
-    /// Why the checker has stopped. A checker that has stopped is not called again.
+    /// The reason why the checker has stopped. A checker that has stopped is not called again.
     stopped: Option<Stop>,
 }
 
@@ -229,7 +231,7 @@ impl Checkers {
         self.checkers.iter_mut().for_each(|running| running.run(Some(event.sequence), |it| it.observe(event)));
     }
 
-    /// What each checker has found until now, by its name.
+    /// Returns each checker's name and its verdict so far.
     pub fn so_far(&self) -> Vec<(&'static str, Verdict)> {
         let is_idle = |(name, verdict): &(&str, Verdict)| {
             OPTIONAL.contains(name) && matches!(verdict, Verdict::Holds { checked: 0, .. })

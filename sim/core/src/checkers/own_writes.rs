@@ -38,11 +38,11 @@ pub struct OwnWrites {
     config: CheckerConfig,
     replay: LogReplay,
     clocks: Clocks,
-    /// Each revision, and when the first member applied it.
+    /// Each revision, with the time at which the first member applied it.
     revisions: Vec<(Nanos, i64)>,
     /// `Lock` and `Campaign` calls that have not succeeded. A member may work on one after its client has given up.
     entrants: BTreeMap<OpId, (NodeNumber, Concurrency)>,
-    /// Since when the leader has been free to compact, because neither a fault nor an alarm has prevented it.
+    /// The time since which the leader has been free to compact, because neither a fault nor an alarm has prevented it.
     may_compact_since: Option<Nanos>,
 }
 

@@ -38,8 +38,8 @@ struct Member {
     durable: u64,
     /// The batches that are being written, each as its number and the index of its last entry.
     writing: VecDeque<(u64, u64)>,
-    /// The peers that met this member during its last run, and so can tell that its data directory is not the one from
-    /// that run.
+    /// The peers that met this member during its last run. They can therefore detect that the member's data directory
+    /// is not the one from that run.
     known_to: Vec<MemberId>,
     /// The sequence number of the event at which the member got the wrong data directory.
     wrong_since: u64,

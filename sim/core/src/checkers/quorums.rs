@@ -37,11 +37,11 @@ pub struct Quorums {
     checks_repairs: bool,
     clocks: Clocks,
     members: PerNode<Member>,
-    /// When each member last vouched for another one, keyed by the sender and the receiver. A member vouches for its
-    /// leader by answering a heartbeat or by asking for a read index.
+    /// The moment at which each member last vouched for another one, keyed by the sender and the receiver. A member
+    /// vouches for its leader by answering a heartbeat or by asking for a read index.
     vouched: BTreeMap<[MemberId; 2], Moment>,
-    /// The moment as of which a leader was confirmed by a quorum when it last sent a read index to a member, keyed by
-    /// the leader and that member.
+    /// For each leader and each member that it has sent a read index to, the leader's `confirmed` moment when it sent
+    /// the last one. That is the latest moment since which a quorum had vouched for the leader.
     passed_on: BTreeMap<[MemberId; 2], Moment>,
     reads: BTreeMap<OpId, Read>,
     /// The highest index that any member has committed.
@@ -63,14 +63,14 @@ struct Moment {
 struct Member {
     id: u64,
     view: OwnView,
-    /// When each peer last vouched for this member, according to the messages that this member has received during its
-    /// term as leader.
+    /// The moment at which each peer last vouched for this member, according to the messages that this member has
+    /// received during its term as leader.
     heard: BTreeMap<MemberId, Moment>,
     confirmed: Moment,
     /// The revisions and hashes that peers have sent to this member since its start.
     hashes: Vec<(MemberId, (i64, u32))>,
-    /// Until the event with this sequence number, the node's process was in a separate cluster, whose messages are not
-    /// recorded.
+    /// The sequence number of the event until which the node's process ran a separate cluster. The messages of that
+    /// cluster are not recorded.
     apart_until: u64,
 }
 

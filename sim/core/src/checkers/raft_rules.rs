@@ -37,13 +37,14 @@ use super::{
 };
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// By how many ticks an election timeout may end early, counted from the last message. Two ticks may come right after a
-/// message: one that is due, and one that was queued together with the message.
+/// The number of ticks by which an election timeout may end early, counted from the last message. Two ticks may come
+/// right after a message: one that is due, and one that was queued together with the message.
 const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
 pub struct RaftRules {
-    /// How long after a message a member still counts as hearing from its leader, in nanoseconds on its own clock.
+    /// The time for which a member still counts as hearing from its leader after a message, in nanoseconds on the
+    /// member's own clock.
     hears_ns: u64,
     /// Whether members use pre-votes. Without them, a member starts an election where it would otherwise ask for
     /// pre-votes.
@@ -77,7 +78,7 @@ struct Member {
     voters: Vec<MemberId>,
     /// The removed members, whose messages this member ignores. Removed learners may be missing here.
     removed: Vec<MemberId>,
-    /// When the member last heard from the leader that it follows.
+    /// The time at which the member last heard from the leader that it follows.
     heard_at: Option<Nanos>,
     /// Like `heard_at`, but not counting appends, which the member drops unread while its disk hangs.
     heartbeat_at: Option<Nanos>,
@@ -89,7 +90,7 @@ struct Member {
     /// may be sent much later.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
-    /// What the member's disk will hold once all written batches are durable.
+    /// The content that the member's disk will have once all written batches are durable.
     written: Disk,
     durable: Disk,
     /// Batches that are not durable yet.
@@ -191,8 +192,8 @@ impl RaftRules {
                 member.terms.push(term.0);
             }
             NodeEvent::ConfChangeAppended { index } => return self.conf_change_appended(node, index.0),
-            // `written` and `durable` stay as they are: the snapshot includes their entries, or the member never
-            // accepted them.
+            // The disk states `written` and `durable` are left unchanged, because their entries are either included in
+            // the snapshot or were never accepted by the member.
             NodeEvent::LogRestarted { index, .. } => {
                 member.terms = vec![0; index.0 as usize];
                 member.conf_changes.clear();

@@ -29,7 +29,7 @@ pub struct Recovery {
     bound_ms: u64,
     members: PerNode<Member>,
     active_faults: u64,
-    /// When the faults ended.
+    /// The time at which the faults ended.
     begins_at: Option<Nanos>,
     has_leader: bool,
     /// The writes that began after the faults ended, and have not returned.
@@ -39,7 +39,7 @@ pub struct Recovery {
     /// after the faults was acknowledged.
     target: Option<u64>,
     is_caught_up: bool,
-    /// When each of the most recent indexes was first applied.
+    /// The most recent log indexes, each with the time at which the first member applied it.
     first_applied: VecDeque<(Nanos, u64)>,
     is_over: bool,
 }

@@ -33,7 +33,7 @@ pub struct Revisions {
     has_written_since: Option<bool>,
 }
 
-/// What one watch has delivered.
+/// The events that one watch has delivered.
 struct Seen {
     watch: Watch,
     /// The watch has delivered all revisions from `watch.start` up to, but not including, this one.

@@ -38,7 +38,7 @@ pub struct SerializableReads {
 
 struct Call {
     node: NodeNumber,
-    /// How often the node had started when the call began.
+    /// The number of times that the node had started when the call began.
     starts: u64,
     /// The answer with the highest revision that the member had given before this call began.
     newest_before: NewestAnswer,

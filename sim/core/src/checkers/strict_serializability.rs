@@ -42,7 +42,7 @@ pub struct StrictSerializability {
     newest: NewestAnswer,
     /// The acknowledged write that created each revision, and the event with which it returned.
     writes: BTreeMap<i64, (OpId, u64)>,
-    /// The highest revision of any compaction that has returned.
+    /// The highest revision of any compaction whose call has returned.
     compacted: i64,
     /// The id of each node's member.
     members: PerNode<u64>,
@@ -60,7 +60,7 @@ struct Call {
     newest_before: NewestAnswer,
     /// The revision of the last compaction that returned before this call began.
     compacted_before: i64,
-    /// For a write, where in the log it was applied.
+    /// For a write, its place in the log and its result, once it has been applied.
     applied: Option<Applied>,
     /// For a write, the reason why it must not take effect.
     failed: Option<String>,
@@ -227,7 +227,8 @@ impl StrictSerializability {
         }
     }
 
-    /// The last write that had returned before this read began, and that the read does not show.
+    /// Finds the last write that this read has missed: the write had returned before the read began, but the answer
+    /// does not show it.
     fn missed_write(&self, read: &Call, answer: &Answer) -> Option<NewestAnswer> {
         let right_at = |revision| self.replay.model.read_keys(&read.request, &State::at(revision));
         let is_missed = |revision: i64| {

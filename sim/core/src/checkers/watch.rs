@@ -30,10 +30,10 @@ use crate::{
     history::{self, Event, NO_ANSWER, Nanos, NodeNumber, Phase, Stamped, Watched, WatchedEvent, WatcherId},
 };
 
-/// The time in which a watch response must arrive, as a multiple of the latency bound for calls. Responses are checked
-/// only after an equally long time without faults and restarts.
+/// The time limit for a watch response, as a multiple of the latency bound for calls. Responses are checked only once
+/// there have been no faults or restarts for this long.
 const DELIVERY: u64 = 4;
-/// How often the checker looks for late responses within [`DELIVERY`].
+/// The number of times that the checker looks for late responses in each [`DELIVERY`] period.
 const LATE_CHECKS: u64 = 8;
 
 #[derive(Default)]
@@ -42,17 +42,17 @@ pub struct Watch {
     delivery_ns: u64,
     has_short_queues: bool,
     replay: LogReplay,
-    /// The current stream of each client: its number, and when it was opened.
+    /// The current stream of each client, as the stream's number and the time at which it was opened.
     streams: BTreeMap<u64, (u64, Nanos)>,
     /// The current watch of each watcher.
     watches: Vec<(WatcherId, OpenWatch)>,
     members: PerNode<Member>,
     active_faults: u64,
-    /// When a fault last began or ended, or a member started or stopped.
+    /// The last time at which a fault began or ended, or a member started or stopped.
     disturbed_at: Nanos,
     latest_config: LatestConfig,
     delays: NetworkDelays,
-    /// When the checker last checked for late responses.
+    /// The time at which the checker last checked for late responses.
     late_check_at: Nanos,
 }
 
@@ -60,8 +60,8 @@ struct OpenWatch {
     node: NodeNumber,
     asked: history::Watch,
     requested_at: Nanos,
-    /// When the client opened the watch's stream. If the member has restarted since then, the stream is broken, but the
-    /// client may not have noticed yet.
+    /// The time at which the client opened the watch's stream. If the member has restarted since then, the stream is
+    /// broken, but the client may not have noticed yet.
     stream_since: Nanos,
     /// The next revision to deliver; 0 while the server has not said where the watch begins.
     next: i64,
@@ -77,7 +77,7 @@ struct Member {
     /// Whether the member is new: it started without ever having seen an election, and does not serve yet.
     is_new: bool,
     has_known_leader: bool,
-    /// When the member began to serve, if it was new.
+    /// The time at which the member began to serve, if it was new.
     caught_up_at: Nanos,
     /// The revisions that the member has applied within the last [`DELIVERY`] period, each with its time, plus the
     /// newest revision before that period.

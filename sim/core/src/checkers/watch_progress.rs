@@ -26,7 +26,7 @@ pub struct WatchProgress {
     interval_ns: u64,
     heartbeat_ns: u64,
     clocks: Clocks,
-    /// When the first member applied each revision.
+    /// For each revision, the time at which the first member applied it.
     applied: BTreeMap<i64, Nanos>,
     /// The number of progress requests on each stream, by its client and its number.
     requests: BTreeMap<(u64, u64), u64>,

@@ -1,4 +1,4 @@
-//! What happens in a run, in words: requests and answers in `calls.rs`, events in `events.rs`.
+//! Describes a run in words. `calls.rs` describes requests and answers, and `events.rs` describes events.
 //!
 //! This module may use `history` and `model`.
 mod calls;

@@ -19,10 +19,10 @@ pub struct Names {
     names: BTreeMap<String, String>,
     /// `NAME is ID` for each member, in the order of their first start.
     legend: Vec<String>,
-    /// How many members have run on each machine.
+    /// The number of members that have run on each machine.
     counts: BTreeMap<NodeNumber, u64>,
-    /// How many writes members have proposed by themselves, without a client's call. The count names these writes: if
-    /// n3 makes the seventh, it is `n3#7`.
+    /// The number of writes that members have proposed by themselves, without a client's call. These writes are named
+    /// by this count: if n3 makes the seventh, its name is `n3#7`.
     own_writes: u64,
 }
 

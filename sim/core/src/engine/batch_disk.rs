@@ -24,11 +24,11 @@ pub struct BatchDisk {
 
 image!(BatchDisk { durable, pending });
 
-/// What a crash keeps of the batches that were not durable.
+/// The part of the unsynced batches that survives a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Survivors {
     pub batches: u16,
-    /// How many entries survive from the first batch that is not kept as a whole.
+    /// The number of entries that survive from the first batch that is not kept as a whole.
     pub entries: u16,
 }
 

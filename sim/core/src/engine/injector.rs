@@ -30,9 +30,9 @@ use crate::{
     world::{cluster::Cluster, executor, executor::SimTime, seed::Seed},
 };
 
-/// How long a fault that cannot be injected waits before it is tried again.
+/// The pause before the injector retries a fault that it could not inject.
 pub const RETRY: Duration = Duration::from_millis(50);
-/// How long the injector keeps retrying a fault that was added during the run.
+/// The time for which the injector keeps retrying a fault that was added during the run.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The statistics for one entry in a scenario's list of faults.
@@ -72,9 +72,9 @@ pub struct Injector {
     membership_order: Option<Order>,
 }
 
-/// What the injector needs of a run.
+/// The inputs and settings that the injector needs for a run.
 pub struct InjectorOptions {
-    /// How many members the cluster is bootstrapped with.
+    /// The number of members with which the cluster is bootstrapped.
     pub initial_members: usize,
     pub seed: Seed,
     pub operator: Operator,
@@ -84,12 +84,12 @@ pub struct InjectorOptions {
     pub guests: Vec<Guest>,
     /// The cluster's election timeout.
     pub election: Duration,
-    /// When all faults end.
+    /// The time at which all faults end.
     pub end: Duration,
     pub expected_outcome: ExpectedOutcome,
 }
 
-/// What a fault is injected into: nodes, or the machine of a program.
+/// The targets chosen for a fault: nodes, or the machine of a program.
 struct Chosen {
     nodes: Vec<NodeNumber>,
     guest: Option<Guest>,
@@ -132,12 +132,12 @@ impl Injector {
         self
     }
 
-    /// What became of this fault, if it was injected.
+    /// Returns the record of the fault with this id, or `None` if that fault was not injected.
     pub fn find(&self, id: &str) -> Option<Injected> {
         self.context.state.lock().injected.get(id).cloned()
     }
 
-    /// What became of the faults that were injected so far, by their ids.
+    /// Returns the records of all faults that were injected so far, by their ids.
     pub fn injected(&self) -> BTreeMap<String, Injected> {
         self.context.state.lock().injected.clone()
     }
@@ -347,7 +347,8 @@ impl Injector {
         self.inject_until(planned, targets, &name, end).await;
     }
 
-    /// Injects a fault that has begun.
+    /// Injects a fault whose start has already been recorded, keeps it active until `end`, and then records its
+    /// effects.
     async fn inject_until(&self, planned: &PlannedFault, chosen: &Chosen, name: &Text, end: Duration) {
         let targets = &chosen.nodes;
         let guest = chosen.guest.as_ref();
@@ -384,7 +385,7 @@ impl Injector {
         }
     }
 
-    /// Why the fault cannot be injected now, if it cannot.
+    /// Returns the reason why the fault cannot be injected now, or `None` if it can be injected.
     fn obstacle(&self, planned: &PlannedFault, Chosen { nodes: targets, guest }: &Chosen) -> Option<String> {
         let moves_members = planned.fault.properties().moves_members;
         let is_moving = |target: &NodeNumber| self.context.state.lock().moving.contains(target);
@@ -473,8 +474,8 @@ impl Injector {
             stats.effective += u64::from(effects > 0);
             stats.effects += effects;
         });
-        // If the scenario expects members to refuse to start, destroyed data is never restored. No end is recorded for
-        // a fault that destroys data then.
+        // If the scenario expects members to refuse to start, destroyed data is never restored. In that scenario, a
+        // fault that destroys data therefore gets no end event.
         if self.expected_outcome != ExpectedOutcome::Refuses || !properties.may_destroy_data {
             self.context.recorder.record(Event::Fault {
                 fault: name.clone(),

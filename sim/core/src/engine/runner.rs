@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-/// How long to wait for the lock on the history. A simulation that hangs may hold it.
+/// The time limit for getting the lock on the history. A simulation that hangs may never release that lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The operator's client number, which gives it an address.
 const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
@@ -88,7 +88,8 @@ pub enum Recording {
     None,
 }
 
-/// A point in time from which a run diverges from the original run, which has the same plan but no fork.
+/// A point in time at which a run diverges from the original run. The original run has the same plan, but without the
+/// fork.
 #[derive(Debug, Clone)]
 pub struct Fork {
     pub at: Duration,
@@ -150,7 +151,7 @@ impl Plan {
 pub struct Run {
     /// The hash of the run. Two runs with equal hashes behaved identically.
     pub hash: u64,
-    /// How many events are in the hash.
+    /// The number of events in the hash.
     pub events: u64,
     pub simulated: Duration,
     pub history: Vec<Stamped>,
@@ -158,13 +159,13 @@ pub struct Run {
     pub checkers: Vec<(&'static str, Verdict)>,
     pub ops: Ops,
     pub coverage: Coverage,
-    /// Why the run failed, if it failed for a reason other than a checker's violation.
+    /// The reason why the run was aborted. A violation that a checker reports does not count as an abort.
     pub abort: Option<Abort>,
     pub guest_calls: Vec<GuestCall>,
 }
 
 impl Run {
-    /// Why this checker could not decide, if it was undecided.
+    /// Returns the reason why this checker was undecided, or `None` if it was not undecided.
     pub fn undecided(&self, checker: &str) -> Option<String> {
         self.checkers.iter().find_map(|(name, verdict)| match verdict {
             Verdict::Undecided { why } if *name == checker => Some(why.clone()),
@@ -172,7 +173,7 @@ impl Run {
         })
     }
 
-    /// Whether the simulation's thread still runs. Then only the end of the process can stop it.
+    /// Whether the simulation's thread still runs. If it does, it can be stopped only by exiting the process.
     pub fn is_thread_lost(&self) -> bool {
         self.abort.as_ref().is_some_and(Abort::is_thread_lost)
     }
@@ -186,11 +187,11 @@ pub struct Shared {
     pub exits: Vec<(NodeNumber, String)>,
     /// Machines on which a change of the membership was not completed after the faults.
     pub incomplete: Vec<NodeNumber>,
-    /// How a replica of the fast world has broken its contract.
+    /// The description of the breach, if a replica of the fast world has broken its contract.
     pub breach: Option<String>,
-    /// How a user's program has failed the run, if one has.
+    /// The failure, if a user's program has failed the run.
     pub failure: Option<Abort>,
-    /// What the programs' checks found.
+    /// The verdicts of the programs' checks.
     pub checks: Vec<(&'static str, Verdict)>,
 }
 
@@ -316,7 +317,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     end_run(&cluster, &recorder, &shared, seed).await;
 }
 
-/// The programs of a run, before any of them has a machine.
+/// Creates the set of a run's programs. None of the programs has a machine yet.
 pub fn programs(scenario: &Scenario, net: &SimNet, recorder: &Recorder, seed: Seed) -> (Programs, Cleanup) {
     let settings = Settings {
         members: scenario.cluster.nodes,
@@ -422,7 +423,7 @@ pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shar
     recorder.record(Event::Phase(Phase::Over));
     shared.lock().exits = cluster.exits();
     recorder.flush();
-    // Whatever killing the processes causes is not part of the run.
+    // The record is closed first, so that events caused by killing the processes are not part of the run.
     recorder.close();
     for number in cluster.numbers() {
         cluster.kill(number, seed.child("end", number.0 as u64));

@@ -15,7 +15,7 @@ use crate::{
     world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed},
 };
 
-/// How often a fault checks whether it was told to end.
+/// The interval at which a fault checks whether it was told to end.
 const LOOK: Duration = Duration::from_millis(5);
 
 pub struct Context {
@@ -24,7 +24,7 @@ pub struct Context {
     pub time: SimTime,
     pub operator: Operator,
     pub seed: Seed,
-    /// How many members the cluster was bootstrapped with. The other machines are spare.
+    /// The number of members with which the cluster was bootstrapped. The other machines are spare.
     pub initial_members: usize,
     /// Addresses of clients, for faults on their links.
     pub clients: Vec<IpAddr>,
@@ -32,7 +32,7 @@ pub struct Context {
     pub guests: Vec<Guest>,
     /// The cluster's election timeout. All waiting times are multiples of it.
     pub election: Duration,
-    /// When all faults end.
+    /// The time at which all faults end.
     pub end: Duration,
     pub state: Mutex<State>,
 }
@@ -65,18 +65,18 @@ pub struct State {
     pub may_be_downgrading: bool,
     /// Every fault that was injected, by its id.
     pub injected: BTreeMap<String, Injected>,
-    /// The faults that were told to end early. `None` if this run does not allow ending faults early, which spares the
-    /// faults from polling for it.
+    /// The faults that were told to end early. `None` if this run does not allow ending faults early. In that case the
+    /// faults need not poll this field.
     pub early_ends: Option<EarlyEnds>,
 }
 
-/// What became of a fault that was injected.
+/// The record of a fault that was injected.
 #[derive(Debug, Clone)]
 pub struct Injected {
     pub name: Text,
     pub targets: Vec<NodeNumber>,
     pub began_at: Duration,
-    /// When the fault ended, and how many effects it had.
+    /// The time at which the fault ended, and the number of effects that it had.
     pub ended: Option<(Duration, u64)>,
 }
 
@@ -102,7 +102,7 @@ pub struct Injection<'a> {
     /// The target nodes. Empty if the target is a guest.
     pub targets: &'a [NodeNumber],
     pub guest: Option<&'a Guest>,
-    /// When the fault ends.
+    /// The time at which the fault ends.
     pub end: Duration,
     /// The time at which a fork of the run drops this fault. If that is before `end`, the fault stops early, as far as
     /// it can. This time has no influence on anything that happens before it.

@@ -46,9 +46,9 @@ const NOTICED: &[ExitKind] = &[
     ExitKind::Stranded,
     ExitKind::Foreign,
 ];
-/// How long a machine is off while its disk is changed.
+/// The time for which a machine is off while its disk is changed.
 const OFF: Duration = Duration::from_millis(300);
-/// How many election timeouts a member has to notice the damage after it has started from the disk.
+/// The number of election timeouts that a member has to notice the damage after it has started from the disk.
 const DETECTION: u32 = 3;
 
 #[derive(Debug, Clone)]
@@ -262,8 +262,8 @@ impl Context {
         self.is_member(number) && voters.iter().chain(&learners).all(|id| *id == own || have_met.contains(id))
     }
 
-    /// Records that the machine gets a data directory that does not contain its current run, and which members have met
-    /// that run. Must be called right before the directory is replaced.
+    /// Records that the machine's data directory is replaced with one that its current process has not written to. Also
+    /// records which members have met that process. Must be called right before the directory is replaced.
     pub fn record_wrong_directory(&self, node: NodeNumber) {
         self.recorder.record(Event::WrongDirectory { node, known_to: self.recorder.have_met(node).into() });
     }

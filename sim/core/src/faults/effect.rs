@@ -1,5 +1,5 @@
-//! What a fault does when it is not injected into the full world: in the fast world, which runs only the members'
-//! cores, and on real processes.
+//! The effects that faults have outside of the full world: in the fast world, which runs only the members' cores, and
+//! on real processes.
 use std::time::Duration;
 
 use crate::fields::Span;

@@ -15,7 +15,7 @@ pub const HOUR_MS: i64 = 3_600_000;
 /// set it.
 pub const REQUIRED: Span = Span { min: 1, max: 0 };
 
-/// What is done with each field that [`Fault::fields`](super::Fault::fields) visits.
+/// The action to perform on each field that [`Fault::fields`](super::Fault::fields) visits.
 pub enum FaultFields<'a, 'f> {
     /// Reads the field from a scenario, or describes it for the JSON Schema. Its current value is the default.
     Read(&'a mut Fields<'f>),

@@ -102,8 +102,8 @@ impl Fault for ReplaceMember {
                 .await;
             effects += u64::from(is_replaced);
         }
-        // The member's process may no longer exit as removed once it has been replaced. If the replacement did not
-        // succeed, the old member may still learn of its removal and exit.
+        // Once the member has been replaced, an exit because of its removal is no longer allowed. If the replacement
+        // did not succeed, the old member may still learn of its removal and exit.
         if is_replaced {
             cluster.forbid_exit(target, REMOVED);
         }
@@ -195,7 +195,7 @@ impl Fault for AddWithoutStart {
     }
 }
 
-/// How often a new process is polled.
+/// The interval at which a new process is polled.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The operator forgets `--initial-cluster-state existing`. The new member must notice that there is a cluster, and do
@@ -305,7 +305,8 @@ impl Fault for UpdatePeerUrls {
         }
     }
 
-    /// Returns how many of the two changes were made.
+    /// Adds a second peer URL to the member, and later removes it again. Returns how many of these two changes were
+    /// made.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let (member, own) = (context.cluster.member(target), peer_url(target));

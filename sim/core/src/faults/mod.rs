@@ -40,7 +40,7 @@ pub use self::{clock::record_drift, effect::Effect, fields::FaultFields};
 use self::{context::Injection, partition::Cut};
 use crate::world::seed::Seed;
 
-/// A template of every kind of fault. Its values are the defaults.
+/// Returns a template of every kind of fault. The fields of a template have their default values.
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     let families = [
         process::kinds(),
@@ -89,7 +89,8 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         true
     }
 
-    /// What the fault does in the fast world and to real processes. `None` if only the full world supports it.
+    /// Returns the fault's effect in the fast world and on real processes. `None` if only the full world supports the
+    /// fault.
     fn effect(&self) -> Option<Effect> {
         None
     }
@@ -99,7 +100,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
     async fn inject(&self, injection: &Injection<'_>) -> u64;
 }
 
-/// What the injector must know about a fault before it injects it.
+/// The properties of a fault that the injector must know before it injects the fault.
 #[derive(Debug, Clone, Copy)]
 pub struct Properties {
     pub targets: Targets,

@@ -12,7 +12,7 @@ pub struct Cut {
     pub links: Links,
 }
 
-/// How a partition divides the cluster.
+/// The way in which a partition divides the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     /// The target is cut off from the rest.
@@ -41,7 +41,7 @@ const SHAPES: [(&str, Shape); 7] = [
     ("majorities", Shape::Majorities),
 ];
 
-/// Which of the target's links a network fault affects.
+/// Selects the links of the target that a network fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Links {
     /// The links to the other nodes.

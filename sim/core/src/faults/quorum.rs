@@ -1,4 +1,4 @@
-//! Which nodes a fault may target without destroying the last good copy of the data.
+//! Decides which nodes a fault may target without destroying the last good copy of the data.
 //!
 //! A member that has lost data does not continue with the data that it has left. It stops, and is replaced by a new
 //! member that gets its data from the others. So only a member that has lost nothing counts as a good copy. The cluster
@@ -85,8 +85,8 @@ impl Context {
         self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
     }
 
-    /// Picks as many working voters as can be stopped while a quorum remains. `except` is never picked, and counts
-    /// toward that quorum.
+    /// Picks as many working voters as can be stopped while a quorum remains. The node `except` is never picked, and
+    /// counts as one of the remaining voters.
     pub fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
         let voters = self.voters();
         let works = |voter: &NodeNumber| {

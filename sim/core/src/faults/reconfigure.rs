@@ -15,12 +15,14 @@ use crate::{
 
 /// The number of attempts in one election timeout.
 const ATTEMPTS: u32 = 5;
-/// How long a removed member has to learn of its removal and to shut down, before its machine is switched off.
+/// The time that a removed member gets to learn of its removal and to shut down, in election timeouts. Afterwards its
+/// machine is switched off.
 const SHUTDOWN: u32 = 5;
-/// The minimum time, in election timeouts, for the second half of a change, such as adding the replacement of a removed
-/// member. Without it the cluster could be left one voter short, and no other fault could be injected.
+/// The minimum time, in election timeouts, that is allowed for the second half of a change, such as adding the
+/// replacement of a removed member. Without this minimum the cluster could be left one voter short, and no other fault
+/// could be injected.
 const REPAIR: u32 = 10;
-/// How long the membership may take to be restored once all faults are over.
+/// The time limit for restoring the membership once all faults are over, in election timeouts.
 const RESTORATION: u32 = 60;
 /// The members are restored one machine at a time. This is how many election timeouts one machine gets before the next
 /// one has its turn.
@@ -29,7 +31,7 @@ const RESTORATION_SLICE: u32 = 5;
 /// The ways in which a removed member may exit: it learns of its removal, or finds no member that knows it.
 pub const REMOVED: &[ExitKind] = &[ExitKind::Removed, ExitKind::Stranded];
 
-/// How a member is added to a cluster.
+/// The way in which a member is added to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
     /// The member joins as a learner, and stays one.

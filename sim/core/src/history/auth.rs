@@ -52,7 +52,7 @@ pub struct Token {
     pub login: u64,
 }
 
-/// An authenticated user, and the auth revision for which the authentication holds.
+/// An authenticated user, and the auth revision at which the user was authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub user: Text,

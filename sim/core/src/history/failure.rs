@@ -15,21 +15,23 @@ pub const UNDECIDED: &str = "undecided";
 pub struct Failure {
     /// The checker, or the kind of an abort.
     pub checker: String,
-    /// What was expected, or how the run was aborted. `#` stands for numbers, keys and values.
+    /// A text that says what was expected, or how the run was aborted. Numbers, keys and values in it are replaced with
+    /// `#`.
     pub cause: String,
 }
 
-/// A failure of a run, and when it was seen.
+/// A failure of a run, with the time at which it was seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failed {
     #[serde(flatten)]
     pub failure: Failure,
-    /// When the failure was seen, in simulated milliseconds. `None` if only the whole run shows it.
+    /// The time at which the failure was seen, in simulated milliseconds. `None` if only the whole run shows the
+    /// failure.
     pub at_ms: Option<u64>,
 }
 
 impl Failure {
-    /// `text` says what was expected, or how the run was aborted.
+    /// Creates a failure from `text`, which says what was expected, or how the run was aborted.
     pub fn new(checker: &str, text: &str) -> Failure {
         Failure { checker: checker.to_owned(), cause: without_details(text) }
     }

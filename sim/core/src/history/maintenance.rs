@@ -43,7 +43,7 @@ pub enum AlarmKind {
     Corrupt = 2,
 }
 
-/// What a member serves over plain HTTP.
+/// A page that a member serves over plain HTTP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Page {

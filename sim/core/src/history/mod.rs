@@ -53,7 +53,7 @@ impl fmt::Display for Nanos {
 /// The number of the first client that watches.
 pub const WATCH_CLIENTS_FROM: u64 = 100;
 
-/// One call of one client. It travels with the request as the request's trace id.
+/// The id of one call of one client. It is sent with the request as the request's trace id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpId(pub u64);
 
@@ -161,7 +161,7 @@ pub enum Body {
     },
     Revoke,
     Compact,
-    /// `ttl` is 0 if there is no such lease.
+    /// The answer to a lease renewal. `ttl` is 0 if there is no such lease.
     Renew {
         ttl: i64,
     },
@@ -263,7 +263,7 @@ pub fn is_broken_connection(error: &str) -> bool {
 }
 
 impl Outcome {
-    /// Why the call failed, if it did.
+    /// Returns the error if the call failed or has an unknown outcome.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             Outcome::Ok(_) => None,
@@ -287,7 +287,7 @@ pub enum Queue {
     WatchBytes,
 }
 
-/// What operators ask for. Members are named by their ids.
+/// A request of an operator. Members are named by their ids.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum OperatorRequest {
     Add { url: Text, learner: bool },
@@ -297,7 +297,7 @@ pub enum OperatorRequest {
     MoveLeader { to: u64 },
 }
 
-/// Why an operator's request failed.
+/// The error with which an operator's request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OperatorError {
     /// Whether it is certain that the request never takes effect.
@@ -315,7 +315,7 @@ pub enum Phase {
     Over,
 }
 
-/// How a disk was changed.
+/// The kind of change that a fault has made to a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Damage {
     /// Some bits are wrong, or cannot be read. The member must either stop, or still have everything that was durable.
@@ -343,7 +343,7 @@ pub enum Event {
         watcher: WatcherId,
         what: Watched,
     },
-    /// A client asks for the progress of its stream with this number.
+    /// A client sends a progress request on one of its watch streams. `stream` is the number of that stream.
     ProgressAsked {
         client: u64,
         stream: u64,

@@ -1,4 +1,4 @@
-//! How a run is expected to end: a scenario sets it, the injector and the checkers follow it.
+//! The expected outcome of a run. A scenario sets it, and the injector and the checkers act on it.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedOutcome {

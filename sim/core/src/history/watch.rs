@@ -24,7 +24,7 @@ impl WatcherId {
     }
 }
 
-/// What a watcher asks for.
+/// The parameters of the watch that a watcher asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     pub keys: Keys,

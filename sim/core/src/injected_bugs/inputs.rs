@@ -27,7 +27,7 @@ use super::{InjectedBug as Bug, replica::Broken};
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl<R: Step> Broken<R> {
-    /// The input that the replica gets instead of this one, if any.
+    /// Applies the bug to an input. Returns the input to pass to the replica, or `None` if the replica gets none.
     pub fn alter_input(&mut self, input: Input, out: &mut Vec<Output>) -> Option<Input> {
         match input {
             Input::Message(message) if self.bug == Bug::CountedLearner => {
@@ -63,7 +63,7 @@ impl<R: Step> Broken<R> {
         }
     }
 
-    /// If this message is a learner's acknowledgement, returns a copy in the name of a voter.
+    /// If this message is a learner's acknowledgement, returns a copy whose sender is changed to a voter.
     fn as_of_voter(&self, message: &Message) -> Option<Message> {
         let membership = &self.replica.state_machine().membership;
         let voter = membership.voters().find(|voter| voter.id != message.to())?;
@@ -204,7 +204,7 @@ impl<R: Step> Broken<R> {
     }
 }
 
-/// The message after `alter` has changed it.
+/// Returns a copy of the message that `alter` has modified.
 pub fn altered(message: &Message, alter: impl FnOnce(&mut raftpb::Message)) -> Message {
     let mut bytes = Vec::new();
     message.encode(&mut bytes);

@@ -216,7 +216,7 @@ pub enum InjectedBug {
     AddressOrder,
 }
 
-/// What `--inject-bug` accepts: a bug, or none, which leaves out the bug that a repro file names.
+/// The value of `--inject-bug`: a bug, or none. Choosing none turns off the bug that a repro file names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BugChoice(pub Option<InjectedBug>);
 
@@ -244,7 +244,7 @@ impl fmt::Display for BugChoice {
     }
 }
 
-/// How a bug is found. `sim/tests/injected_bugs.rs` proves every row.
+/// Describes how a bug is found. `sim/tests/injected_bugs.rs` proves every row.
 #[derive(Debug, Clone, Copy)]
 pub struct Detection {
     pub bug: InjectedBug,
@@ -416,8 +416,8 @@ impl InjectedBug {
         self.is_crude() || term > FIRST_TERM
     }
 
-    /// For a bug that the swarm of the full world is not required to find, returns the scenario of the fast world that
-    /// finds it.
+    /// Returns the scenario of the fast world that finds this bug. Only bugs that the swarm of the full world is not
+    /// required to find have such a scenario.
     pub fn storm(self) -> Option<&'static str> {
         use InjectedBug::*;
         match self {

@@ -11,7 +11,7 @@ use detcd_node::driver::Step;
 use super::{InjectedBug as Bug, inputs::altered, replica::Broken};
 
 impl<R: Step> Broken<R> {
-    /// Adds to `out` what the driver gets instead of this output.
+    /// Applies the bug to an output of the replica, and adds the result to `out` for the driver.
     pub fn alter_output(&mut self, output: Output, out: &mut Vec<Output>) {
         match output {
             Output::Persist(persist) => self.alter_persist(persist, out),

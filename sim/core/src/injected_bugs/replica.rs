@@ -37,7 +37,7 @@ pub struct Broken<R> {
     pub(super) marked: Vec<Ticket>,
     outputs: Vec<Output>,
     pub(super) ticks: u64,
-    /// Counts the opportunities for the bug, for bugs that strike only once in several opportunities.
+    /// Counts the chances that the bug has had to strike. Some bugs strike only once in several chances.
     count: u64,
     next_ticket: u64,
     /// Whether the bug is active from the start, even if it normally waits for the second election.

@@ -10,7 +10,7 @@ use crate::history::{
     Auth, Concurrency, Identity, Keys, Lease, Maintenance, Permission, ROOT, Request, Text, TimeToLive,
 };
 
-/// What a call says about its caller. A token has the user and the auth revision of its login.
+/// The credentials that a call carries. A token holds the user and the auth revision of the login that issued it.
 #[derive(Debug, Clone)]
 pub enum Credentials {
     None,
@@ -93,7 +93,8 @@ fn cover(granted: &[&Keys], wanted: &Keys) -> bool {
 }
 
 impl Model {
-    /// Runs both steps that follow [`Users::identify`], in one state.
+    /// Runs the checks of `admits` and then those of `permits`, both against the same state. These are the two steps
+    /// that follow [`Users::identify`].
     pub fn decide(&self, request: &Request, caller: Option<&Identity>, state: &State) -> Result<(), Refusal> {
         self.admits(request, caller, state)?;
         self.permits(request, caller, state)

@@ -7,7 +7,7 @@ use crate::history::{Alarm, AlarmKind, Body, Maintenance, Page, REVISION_METRIC,
 const OK: u16 = 200;
 const UNAVAILABLE: u16 = 503;
 
-/// What a member knows in addition to the [`State`].
+/// The facts that a member knows in addition to the [`State`].
 #[derive(Debug, Clone, Default)]
 pub struct Member {
     pub id: u64,

@@ -139,7 +139,7 @@ impl Model {
         Ok(body)
     }
 
-    /// What `member` answers in `state` to a request that neither writes nor [waits](Request::waits).
+    /// Returns the answer that `member` gives in `state` to a request that neither writes nor [waits](Request::waits).
     pub fn read(&self, request: &Request, state: &State, member: &Member) -> Result<Body, Refusal> {
         match request {
             Request::Range(_) | Request::Txn(_) => self.read_keys(request, state),
@@ -170,7 +170,8 @@ impl Model {
             }
             (Request::Auth(Auth::LogIn(..)), Ok(_), Body::Token(token)) => !token.is_empty(),
             _ if right.as_ref() == Ok(got) => true,
-            // Members remember the hashes of their last compactions.
+            // A request for an already compacted revision may still get a hash, because members remember the hashes of
+            // their last compactions.
             (Request::Maintenance(Maintenance::HashKv { revision }), ..)
                 if (1..=state.compacted).contains(revision) =>
             {

@@ -29,7 +29,8 @@ impl Store {
         FIRST_REVISION + self.ends.len() as i64
     }
 
-    /// The revision that the current request sees. That is the next revision once the request has changed something.
+    /// Returns the revision that the current request sees. Once the request has changed something, this is the revision
+    /// that the request is creating.
     pub(super) fn visible_revision(&self) -> i64 {
         self.versions.last().map_or(FIRST_REVISION, |kv| kv.modified)
     }

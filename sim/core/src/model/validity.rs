@@ -34,7 +34,7 @@ fn check_fields(request: &Request, operations_max: usize) -> Result<(), Refusal>
     }
 }
 
-/// What a branch of a transaction writes.
+/// The keys that a branch of a transaction puts and deletes.
 struct Written<'a> {
     puts: Vec<&'a Text>,
     deletes: Vec<&'a Keys>,

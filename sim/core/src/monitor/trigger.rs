@@ -66,7 +66,7 @@ pub enum Point {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trigger {
     pub point: Point,
-    /// Which occurrence of the event the trigger waits for, counted from 1.
+    /// The occurrence of the event that the trigger waits for: 1 for the first, 2 for the second, and so on.
     pub count: u64,
     /// If set, occurrences of the trigger's event are counted only after the node has reported this other event.
     pub after: Option<Point>,

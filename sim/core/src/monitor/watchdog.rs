@@ -35,15 +35,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Whether panics abort the process in this build. If so, the panicking thread is parked instead, so that there is
 /// still a report.
 const PANICS_ABORT: bool = cfg!(panic = "abort");
-/// How many frames of a panic's backtrace are shown.
+/// The maximum number of frames that are shown from a panic's backtrace.
 const FRAMES_SHOWN: usize = 12;
 /// Path fragments that identify code outside this repository and the test: Rust's libraries, other crates, and libc.
 const LIBRARIES: [&str; 6] = ["/rustc/", "/rustlib/", "/registry/src/", "/git/checkouts/", "/nptl/", "/sysdeps/"];
 
-/// How a simulation ended.
+/// The result of a simulation that has ended.
 pub struct Ended {
     pub simulated: Duration,
-    /// Why the simulation did not run to its end.
+    /// The reason why the simulation did not run to its end.
     pub abort: Option<Abort>,
 }
 
@@ -113,7 +113,8 @@ pub fn simulated_ns() -> u64 {
     SHOWN.with_borrow(|shown| shown.as_ref().map_or(0, |shown| shown.simulated_ns.load(Relaxed)))
 }
 
-/// Runs one step of a node's replica. After a panic or during a hang, this shows which node caused it.
+/// Runs one step of a node's replica, and notes the node's number meanwhile, so that a panic or a hang can be
+/// attributed to that node.
 pub fn step<T>(node: NodeNumber, step: impl FnOnce() -> T) -> T {
     show(|shown| {
         shown.stop_if_abandoned();
@@ -129,7 +130,7 @@ pub fn add_guest(name: &Text, control: Control) {
     show(|shown| drop(shown.guests.lock().insert(name.clone(), control)));
 }
 
-/// Runs one step of a guest. During a hang, this shows which guest causes it.
+/// Runs one step of a guest, and notes the guest's name meanwhile, so that a hang can be attributed to that guest.
 pub fn step_guest<T>(name: &Text, step: impl FnOnce() -> T) -> T {
     show(|shown| {
         shown.stop_if_abandoned();

@@ -153,7 +153,7 @@ impl Direction {
     }
 }
 
-/// Describes the next complete message of a stream.
+/// Removes the next complete gRPC message from `bytes`, and returns a description of that message.
 fn next_message(bytes: &mut BytesMut, say: impl FnOnce(Bytes) -> String) -> Option<Text> {
     let [is_compressed, len @ ..] = *bytes.first_chunk::<MESSAGE_HEAD_BYTES>()?;
     let end = MESSAGE_HEAD_BYTES + u32::from_be_bytes(len) as usize;

@@ -49,24 +49,24 @@ pub struct Check {
 
 #[derive(Default)]
 struct State {
-    /// How many times the check has been evaluated.
+    /// The number of times that the check has been evaluated.
     runs: usize,
     is_claimed: bool,
-    /// The programs that are inside the exclusive section, by the number of their entry.
+    /// The programs that are inside the exclusive section, keyed by the number that each got when it entered.
     inside: BTreeMap<usize, Occurrence>,
     /// The newest fencing token, and which program wrote with it.
     newest: Option<(i64, Occurrence)>,
     applied: BTreeMap<String, Occurrence>,
 }
 
-/// Which program did something, and when.
+/// The program that did something, and the time at which it did so.
 #[derive(Clone)]
 struct Occurrence {
     program: Text,
     at: Duration,
 }
 
-/// One stay of a program in an exclusive section.
+/// Identifies one visit of a program to an exclusive section, from entering to leaving.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry(usize);
 
@@ -97,7 +97,7 @@ impl Checks {
         known.unwrap_or_else(|| self.create(kind, name))
     }
 
-    /// Each check, and how many times it has been evaluated.
+    /// Returns each check, with the number of times that it has been evaluated.
     pub fn runs(&self) -> Vec<(Kind, Text, usize)> {
         self.all.lock().iter().map(|((kind, name), check)| (*kind, name.clone(), check.runs())).collect()
     }
@@ -227,7 +227,7 @@ impl Check {
         }
     }
 
-    /// How many different things were applied.
+    /// Returns the number of different things that were applied.
     pub fn applied(&self) -> usize {
         self.state.lock().applied.len()
     }

@@ -68,7 +68,7 @@ struct State {
     running: Option<Running>,
     /// The number of processes that have been started.
     starts: u64,
-    /// How many faults and timers keep the guest from starting.
+    /// The number of faults and timers that keep the guest from starting.
     holds: u32,
     is_done: bool,
     checked_exits: u64,
@@ -127,8 +127,8 @@ impl Guest {
         self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
     }
 
-    /// How many times the guest has exited in a way that shows that it works. An exit with an error that the scenario
-    /// tolerates does not count, because the program might do nothing but fail.
+    /// Returns the number of the guest's exits that show that the program works. An exit with an error that the
+    /// scenario tolerates does not count, because the program might do nothing but fail.
     pub(super) fn checked_exits(&self) -> u64 {
         self.0.state.lock().checked_exits
     }

@@ -13,7 +13,7 @@ use crate::{
     monitor::{recorder::Recorder, watchdog::Abort},
 };
 
-/// Why a run ends early.
+/// The reason why a run ends early.
 #[derive(Debug, Clone)]
 pub enum Stop {
     Failed(Abort),

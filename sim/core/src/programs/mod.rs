@@ -51,7 +51,7 @@ use crate::{
     },
 };
 
-/// How many machines the programs of a run may have. Their client numbers are below this.
+/// The maximum number of machines for the programs of a run. The client numbers of these machines are below this value.
 pub const PROGRAMS_MAX: u64 = 200;
 /// The name of the report row that says whether the programs could be run, and whether they exited only in allowed
 /// ways.
@@ -76,14 +76,14 @@ struct State {
     /// The guests' directories, which are created when the first guest is added.
     directories: Option<Directories>,
     guests: Vec<Guest>,
-    /// How many addresses were given out.
+    /// The number of machine addresses that have been allocated.
     machines: u64,
 }
 
 pub struct Settings {
     /// The number of members at the start.
     pub members: usize,
-    /// What the wall clocks of guests show at the start, since the Unix epoch.
+    /// The wall-clock time of guests at the start of the run, as the time since the Unix epoch.
     pub wall: Duration,
     pub drift_ppm_max: u32,
     pub patterns: Vec<Pattern>,
@@ -191,7 +191,8 @@ impl Programs {
         self.guests().iter().for_each(Guest::abandon);
     }
 
-    /// What was checked, as rows of a report. A run that has ended early has only the reason for that.
+    /// Returns the verdicts of the checks, as rows of a report. If the run has ended early as undecided, the only row
+    /// gives the reason. If it has ended early with a failure, there are no rows.
     pub fn verdicts(&self) -> Vec<(&'static str, Verdict)> {
         match self.0.log.stop() {
             Some(Stop::Undecided(why)) => return vec![(PROGRAMS, Verdict::Undecided { why })],

@@ -28,7 +28,7 @@ pub struct ProgramOptions {
     pub may_panic: bool,
 }
 
-/// What happens when a process ends by itself.
+/// The action to take when a process ends by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnExit {
     /// The run fails.

@@ -20,10 +20,10 @@ const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NA
 pub struct Reader {
     /// The patterns, each with whether a line has matched it.
     patterns: Mutex<Vec<(Pattern, bool)>>,
-    /// How many lines were compared with a pattern of the checks `never` or `printed`.
+    /// The number of lines that were compared with a pattern of the checks `never` or `printed`.
     compared: Mutex<u64>,
-    /// The last printed line whose timing matters to a check, as the instance that printed it, its meaning, and its
-    /// time.
+    /// The last printed line whose timing matters to a check. The tuple has the instance that printed the line, the
+    /// line's meaning, and the time at which it was printed.
     last: Mutex<Option<(String, Meaning, Duration)>>,
     checks: Checks,
     log: Log,

@@ -49,7 +49,7 @@ const KINDS: [(&str, &str); 6] = [
 ];
 
 impl Pattern {
-    /// `programs` are the names of the scenario's programs and of their instances.
+    /// Reads the scenario's `checks`. `programs` are the names of the scenario's programs and of their instances.
     pub fn read_all(fields: &mut Fields, programs: &[String]) -> Vec<Pattern> {
         let doc = "Each entry checks the lines that programs print on standard output or standard error, using \
                    regular expressions. That way you can check a program by its own log, without changing it. \

@@ -108,7 +108,8 @@ pub fn write_json_lines(out: &mut impl Write, history: &[Stamped]) -> io::Result
     })
 }
 
-/// The number of a call in the file. `part` counts the calls that one call becomes.
+/// Returns the number that a single-key call has in the file. The client's call `op` may be split into several such
+/// calls, and `part` says which of them this is.
 fn number(op: OpId, part: usize) -> u64 {
     op.0 + ((part as u64) << 48)
 }

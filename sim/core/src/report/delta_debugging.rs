@@ -1,11 +1,12 @@
 //! Delta debugging: finds, among many items, the few that a failure needs.
 use std::time::Instant;
 
-/// How many candidates are made at a time.
+/// The number of candidates, which are shortened lists of items, that are built and tested in one batch.
 const CANDIDATES: usize = 32;
 
-/// Leaves out as many items as possible, in groups that get smaller, until the time `ends`. The last items are tried
-/// first. `first_failing` gets some candidates and returns the position of the first that still fails.
+/// Removes as many items as possible while the failure still occurs. It tries to remove ever smaller groups of items,
+/// beginning with the last items, and stops at the deadline `ends`. `first_failing` gets several candidate lists, and
+/// returns the position of the first list that still fails.
 pub fn minimise<T: Clone>(
     mut things: Vec<T>,
     ends: Instant,

@@ -19,14 +19,14 @@ use crate::{
     history::{Event, Nanos, NodeNumber, Outcome, ProgramEvent, Stamped, Text},
 };
 
-/// How many of the latest events of each node are shown.
+/// The number of recent events that are shown for each node.
 const EVENTS_SHOWN: usize = 8;
 /// The most events that are shown from the story of a log entry, that is, from the events that led to a violation about
 /// it. A longer story is cut in the middle.
 const STORY_SHOWN: usize = 40;
-/// How many of the latest calls are shown.
+/// The number of recent calls that are shown.
 const CALLS_SHOWN: usize = 6;
-/// How many of the latest events of programs beside the members are shown.
+/// The number of recent events that are shown from the programs that run beside the members.
 const NOTES_SHOWN: usize = 20;
 const LINES_SHOWN: usize = 8;
 

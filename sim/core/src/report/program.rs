@@ -1,4 +1,4 @@
-//! How the user starts this program.
+//! The command with which the user starts this program.
 use std::{env, fmt::Display, path::PathBuf, process::Command, sync::OnceLock};
 
 /// The name to use in replay commands. A program sets it if its runs differ from those of `cargo sim`.

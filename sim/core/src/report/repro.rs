@@ -76,8 +76,8 @@ impl Repro {
         Repro { found: Found { interleaving, ..self.found.clone() }, ..self.clone() }
     }
 
-    /// A variant of the run in which chance decides differently. An odd `luck` changes the order of tasks, and an even
-    /// one changes the seed. A `luck` of 0 gives the run itself.
+    /// Returns a variant of the run with different random choices. An odd `luck` changes the order of tasks, and an
+    /// even `luck` changes the seed. A `luck` of 0 gives the run itself.
     pub fn with_luck(&self, luck: u64) -> Repro {
         let Found { seed, interleaving, .. } = self.found;
         let by = luck.div_ceil(2);
@@ -91,7 +91,7 @@ impl Repro {
         Repro { faults: faults.cloned().collect(), ..self.clone() }
     }
 
-    /// How long faults are injected.
+    /// Returns the length of the phase in which faults are injected, in milliseconds.
     pub fn run_ms(&self) -> u64 {
         self.settings["run_ms"].as_integer().and_then(|ms| ms.try_into().ok()).expect("it was written by this type")
     }

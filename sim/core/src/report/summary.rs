@@ -46,7 +46,7 @@ impl RunResult {
     }
 }
 
-/// What `--json` prints, and what a sweep stores.
+/// The summary of a run, which `--json` prints and a sweep stores.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Summary {
     /// The scenario's file.
@@ -54,7 +54,7 @@ pub struct Summary {
     pub seed: u64,
     /// The injected bug.
     pub bug: Option<String>,
-    /// Whether the scenario is a repro file that names this bug.
+    /// Whether the scenario is a repro file that itself names the injected bug.
     #[serde(default)]
     pub is_bug_of_file: bool,
     /// The other options that change the run, such as ` --interleaving 3`.
@@ -98,9 +98,9 @@ pub struct Summary {
 pub struct CheckerRow {
     pub name: String,
     pub result: RunResult,
-    /// How many facts were as expected.
+    /// The number of facts that were as expected.
     pub checked: u64,
-    /// How many facts the checker could not decide.
+    /// The number of facts that the checker could not decide.
     #[serde(default)]
     pub undecided: u64,
 }
@@ -311,7 +311,8 @@ fn to_take_effect(run: &Run, name: &str) -> &'static str {
     }
 }
 
-/// Why no fault of an entry took effect, as far as the run tells: ` (3 planned; 2 not injected, because ...)`.
+/// Explains why no fault of an entry took effect, as far as the run shows. An example is
+/// ` (3 planned; 2 not injected, because ...)`.
 fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
     let FaultStats { name, planned, injected, obstacles, .. } = stats;
     let mut parts = vec![format!("{planned} planned")];
@@ -324,7 +325,8 @@ fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
     format!(" ({})", parts.join("; "))
 }
 
-/// What a member answered last when the operator asked it for a change, while a fault of this entry was active.
+/// Returns the last error with which a member refused a change that the operator asked for while a fault of this
+/// scenario entry was active.
 fn refused_change<'a>(name: &str, history: &'a [Stamped]) -> Option<&'a str> {
     let is_own = |fault: &str| describe::id_of_fault(fault).rsplit_once('/').is_some_and(|(entry, _)| entry == name);
     let (mut is_on, mut last) = (false, None);

@@ -1,5 +1,5 @@
-//! What went wrong in a run, in the order of time. The first symptom is the closest to the cause. The others may be its
-//! consequences.
+//! The symptoms of a run, which are its violations and its abort, in the order of time. The first symptom is the
+//! closest to the cause. The others may be its consequences.
 use std::fmt;
 
 use crate::{
@@ -23,7 +23,8 @@ pub enum What<'a> {
     Violation(&'static str, &'a Violation),
 }
 
-/// The symptoms of a run, in the order of time. Symptoms of the same event are ordered from the most convincing on.
+/// Returns the symptoms of a run, in the order of time. Among symptoms of the same event, the most convincing comes
+/// first.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
     let abort =
         run.abort.iter().map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
@@ -39,7 +40,7 @@ pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
     all
 }
 
-/// How many of these symptoms came at the same moment as the first. The others may be consequences.
+/// Returns the number of symptoms that came at the same moment as the first. The others may be consequences.
 pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
     let at = |symptom: &Symptom| symptom.event.map(|event| event.at);
     symptoms.iter().take_while(|symptom| at(symptom) == at(&symptoms[0])).count()

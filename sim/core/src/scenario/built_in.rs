@@ -8,7 +8,7 @@ use crate::fields::spelling::{self, distance};
 
 /// The name and the text of each scenario, sorted by name.
 pub const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
-/// How many similar names an error shows.
+/// The maximum number of similar names that an error message suggests.
 const SIMILAR_MAX: usize = 3;
 
 /// The text of the scenario with this name, or with this path from the root of the repository.
@@ -45,7 +45,7 @@ pub fn family(family: &str) -> Vec<String> {
     names().iter().filter(|name| name.starts_with(&prefix)).map(|name| format!("scenarios/{name}.toml")).collect()
 }
 
-/// The family that may have been meant.
+/// Returns the scenario family whose name is most similar to `file`, as a suggestion for a misspelled name.
 pub fn similar_family(file: &str) -> Option<&'static str> {
     spelling::nearest(name(file), ALL.iter().filter_map(|(name, _)| Some(name.split_once('/')?.0)))
 }

@@ -1,4 +1,4 @@
-//! What a run must show, and the bounds that it must keep.
+//! The expectations of a scenario: the things that must happen in a run, and the bounds that the run must stay within.
 use super::{
     COUNT_MAX, DAY_MS,
     fault_entry::{FaultEntry, Timing},
@@ -19,7 +19,7 @@ const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
     ("refuses", ExpectedOutcome::Refuses),
 ];
 
-/// What must happen in a run. Otherwise the run has shown nothing.
+/// The things that must happen in a run. A run without them proves nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expect {
     pub outcome: ExpectedOutcome,
@@ -41,12 +41,13 @@ pub struct Bounds {
     pub recovery_ms: u64,
     /// A call must be answered in this time while no fault is active.
     pub latency_ms: u64,
-    /// How many calls may fail. `None` allows any number.
+    /// The maximum number of calls that may fail. `None` allows any number.
     pub failed_calls: Option<u64>,
 }
 
 impl Expect {
-    /// `operations` is the number of calls that clients can make, which is 0 if programs run in their place.
+    /// Reads the expectations. `operations` is the number of calls that clients can make, which is 0 if programs run in
+    /// their place.
     pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64, run_ms: u64) -> Expect {
         let outcome = Expect::read_outcome(fields, faults);
         let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);

@@ -22,7 +22,7 @@ pub struct FaultEntry {
     /// own name, which stands for a random one of its machines. `target` is then `Target::Any`.
     pub program: Option<String>,
     pub timing: Timing,
-    /// How long each injection lasts, in milliseconds. An injection ends before the next one of this entry begins,
+    /// The duration of each injection, in milliseconds. An injection ends before the next one of this entry begins,
     /// unless a member was removed and is still to be replaced.
     pub duration_ms: Span,
     /// Whether the fault is injected only if a quorum remains, counting all other faults that are active. If none would
@@ -30,22 +30,23 @@ pub struct FaultEntry {
     pub keep_quorum: bool,
 }
 
-/// When a fault is injected.
+/// The rule for the times at which a fault is injected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Timing {
     /// At a random time in each interval of `every_ms` from `from_ms` on. The last injection ends by `until_ms`.
     Every { every_ms: u64, from_ms: u64, until_ms: u64 },
     /// At exactly these times, in milliseconds since the run began.
     At(Vec<u64>),
-    /// When a node reaches the trigger, up to `times` times in a row, between `from_ms` and `until_ms`. See
-    /// [`Start::When`](super::schedule::Start::When) for `by`.
+    /// The fault is injected when a node reaches the trigger, up to `times` times in a row, between `from_ms` and
+    /// `until_ms`. See [`Start::When`](super::schedule::Start::When) for `by`.
     When { trigger: Trigger, by: Option<Target>, times: u64, from_ms: u64, until_ms: u64 },
 }
 
 const HOUR_MS: i64 = 3_600_000;
 
 impl FaultEntry {
-    /// `programs` are the names that a target may have in addition to the names of nodes.
+    /// Reads all entries of `faults`. `programs` are the names that a target may have in addition to the names of
+    /// nodes.
     pub fn read_all(
         fields: &mut Fields,
         world: World,
@@ -62,7 +63,7 @@ impl FaultEntry {
         })
     }
 
-    /// `taken` are the names of the earlier entries.
+    /// Reads one entry of `faults`. `taken` are the names of the earlier entries.
     pub fn read(
         fields: &mut Fields,
         world: World,

@@ -52,16 +52,16 @@ use crate::{
 pub struct Scenario {
     /// The text of the file, or the text that was generated from a seed.
     pub text: String,
-    /// What holds in every run, in one sentence.
+    /// One sentence that states what must hold in every run.
     pub claim: String,
     /// The failure that the file repeats, if it was made from a run.
     pub found: Option<Found>,
     /// Whether everything except the claim is generated from the seed. See [`Scenario::of_seed`].
     pub swarm: bool,
     pub world: World,
-    /// How long faults are injected.
+    /// The length of the phase in which faults are injected.
     pub run_ms: u64,
-    /// How long the cluster has afterwards to recover, without faults.
+    /// The length of the phase after the faults, in which the cluster must recover.
     pub recovery_phase_ms: u64,
     pub recovers: Recovers,
     pub cluster: Cluster,
@@ -93,7 +93,7 @@ pub struct Found {
     pub command: Option<String>,
 }
 
-/// Which members recover once the faults have ended.
+/// Selects which members recover once the faults have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recovers {
     All,
@@ -115,14 +115,15 @@ pub struct Cluster {
     pub checkpoint_bytes: u64,
     pub limits: Limits,
     pub request_bytes_max: usize,
-    /// How many obsolete WAL segments stay on disk, and how many obsolete snapshots.
+    /// The number of obsolete WAL segments that stay on disk. The same number of obsolete snapshots stays.
     pub files_kept: usize,
-    /// How many long ranges a node reads concurrently, outside of its event loop. Further ranges wait.
+    /// The number of long range requests that a node serves concurrently, outside of its event loop. Further requests
+    /// wait.
     pub long_reads: usize,
     pub watch_progress_ms: u64,
-    /// How long a node is busy with one turn of its event loop.
+    /// The mean time for which a node is busy with one iteration of its event loop.
     pub turn_us_mean: u32,
-    /// How long a long command or a long read takes.
+    /// The time that a long command or a long read takes.
     pub computation_us: u64,
     pub upkeep: Upkeep,
     /// See [`ClusterOptions::is_monitored`](crate::world::cluster::ClusterOptions::is_monitored).
@@ -147,11 +148,11 @@ pub struct Disk {
 pub struct Clock {
     /// The most microseconds that each node's clock gains or loses in a second.
     pub drift_ppm_max: u32,
-    /// What the wall clocks of programs show at the start, in seconds since the Unix epoch.
+    /// The wall-clock time of programs at the start of the run, in seconds since the Unix epoch.
     pub epoch_s: u64,
 }
 
-/// Why a file cannot be used.
+/// The reason why a scenario file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
     #[error("{file}: cannot be read: {error}")]
@@ -165,7 +166,7 @@ fn lines(file: &str, mistakes: &[Mistake]) -> String {
     mistakes.iter().map(|mistake| format!("{file}:{}: {mistake}", mistake.line)).collect::<Vec<_>>().join("\n")
 }
 
-/// Adds the built-in scenarios that may have been meant.
+/// Adds a hint to the error, such as the built-in scenarios whose names are similar to `file`.
 fn with_similar(file: &str, error: &io::Error) -> io::Error {
     let help = match built_in::similar(file).join(", ") {
         _ if !built_in::family(file).is_empty() => {
@@ -233,7 +234,7 @@ const DRAWN: [&str; 13] = [
     "bounds",
 ];
 
-/// How many TOML syntax errors are reported. In a file of another format, every line may be an error.
+/// The maximum number of TOML syntax errors that are reported. In a file of another format, every line may be an error.
 const SYNTAX_ERRORS_MAX: usize = 5;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
@@ -391,7 +392,7 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// `machines` is the number of machines that calls may go to.
+    /// Reads the list `calls`. `machines` is the number of machines that calls may go to.
     fn read_calls(fields: &mut Fields, machines: usize) -> Option<Vec<PlannedCall>> {
         let doc = "The clients make exactly these calls instead of random ones. Each call is a table with `at_us` \
                    (its time), `client` (counted from 0), `call` (its number in reports), `node` (the machine that it \

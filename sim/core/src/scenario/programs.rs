@@ -7,7 +7,8 @@ use crate::{
     programs::{PROGRAMS_MAX, Pattern, ProgramOptions},
 };
 
-/// The fields for the simulator's own clients, which do not run beside programs.
+/// The scenario fields that configure the simulator's own clients. Those clients do not run in a scenario with
+/// programs.
 const OF_CLIENTS: [&str; 3] = ["workload", "calls", "bounds"];
 /// The names that programs may not have, because reports use them for other things.
 const SUBJECTS: [&str; 7] = ["run", "fault", "operator", "network", "check", "test", "localhost"];

@@ -61,7 +61,7 @@ pub struct PlannedId {
     pub number: u64,
 }
 
-/// When a fault starts. Times are measured from the beginning of the run.
+/// The time or the event at which a fault starts. Times are measured from the beginning of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     At(Duration),

@@ -15,11 +15,11 @@ use crate::{
 pub const PASSWORDS: [&str; 2] = ["first", "second"];
 /// A forged token that looks like a simple token.
 const FORGED: &str = "abcdefghijklmnop.1";
-/// How many of the latest tokens a call may pick from if it uses an earlier one.
+/// A call that uses an earlier token picks it from this many of the latest tokens.
 const EARLIER_TOKENS: u64 = 12;
 
-/// What clients know of users. They share their tokens, so that a member often sees one before it has applied the
-/// login.
+/// The clients' knowledge of the users. Clients share their tokens, so that a member often sees a token before it has
+/// applied the login that issued it.
 #[derive(Default)]
 pub struct Accounts {
     /// Whether the first users and roles exist.
@@ -142,8 +142,8 @@ impl Accounts {
     }
 }
 
-/// Picks the user that makes this request. Root makes many, so that enough of them succeed even if the other users have
-/// few permissions.
+/// Picks the user that makes this request. Root is picked often, so that enough requests succeed even if the other
+/// users have few permissions.
 pub fn draw_user(draw: &mut Draw, request: &Request, options: &WorkloadOptions) -> Text {
     let root_percent = match request {
         Request::Auth(request) if request.changes() => 90,

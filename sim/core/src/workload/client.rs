@@ -44,7 +44,7 @@ pub struct Client {
     again: VecDeque<Intent>,
 }
 
-/// What a client wants to call.
+/// A call that a client intends to make.
 struct Intent {
     request: Request,
     token: Option<Token>,
@@ -87,7 +87,7 @@ impl Client {
         }
     }
 
-    /// Makes calls until the end.
+    /// Makes random calls until `end` says to stop.
     pub async fn run(mut self, end: End) {
         if self.number == 0 && self.common.options.users > 0 {
             self.set_up_users(&end).await;

@@ -1,4 +1,4 @@
-//! What clients have learned from answers. All clients share it, and base their random requests on it.
+//! The knowledge that clients have gathered from answers. All clients share it, and base their random requests on it.
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,

@@ -38,7 +38,7 @@ use crate::{
     world::seed::Seed,
 };
 
-/// What all clients have in common.
+/// The settings and the state that all clients share.
 #[derive(Clone)]
 pub struct Common {
     pub options: WorkloadOptions,
@@ -50,13 +50,13 @@ pub struct Common {
     pub seed: Seed,
 }
 
-/// Tells clients when and how to end their work. It is set during the run.
+/// Tells clients when and how to end their work. Its times are set during the run.
 #[derive(Clone, Default)]
 pub struct End(Arc<Mutex<Ending>>);
 
 #[derive(Default)]
 struct Ending {
-    /// When clients stop.
+    /// The time at which clients stop.
     at: Option<Duration>,
     spreads: bool,
     /// From this time on, clients call at the rate `late_rate_percent`.
@@ -101,7 +101,7 @@ struct Endpoints {
     nodes: usize,
     current: usize,
     seed: Seed,
-    /// How often the client has changed to another node.
+    /// The number of times that the client has switched to another node.
     changes: u64,
 }
 

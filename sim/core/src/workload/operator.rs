@@ -32,8 +32,8 @@ use crate::{
     world::executor,
 };
 
-/// How many election timeouts the operator waits for an answer. With the default election timeout of one second, this
-/// matches `etcdctl`.
+/// The number of election timeouts for which the operator waits for an answer. With the default election timeout of one
+/// second, this matches `etcdctl`.
 const TIMEOUT_ELECTIONS: u32 = 5;
 
 type ClusterClient = pb::cluster_client::ClusterClient<Channel>;
@@ -49,7 +49,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// `election` is the cluster's election timeout.
+    /// Creates an operator. `election` is the cluster's election timeout.
     pub fn new(net: Arc<dyn Net>, recorder: &Recorder, election: Duration) -> Operator {
         Operator {
             net,
@@ -126,7 +126,7 @@ impl Operator {
         Ok(members.into_iter().map(peer).collect())
     }
 
-    /// Logs in and retries the call for as long as the member refuses the token.
+    /// Makes the call. Each time the member refuses the token, logs in as root and retries the call.
     async fn as_root<T, F: Future<Output = Result<T, Status>>>(
         &self,
         node: NodeNumber,

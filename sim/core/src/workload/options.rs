@@ -21,15 +21,15 @@ pub struct WorkloadOptions {
     pub users: u64,
     /// The calls per second of all clients together.
     pub ops_per_second: u64,
-    /// How long a client waits for an answer.
+    /// The time for which a client waits for an answer.
     pub timeout_ms: u64,
     /// The silence after which a client with an open call sends a keepalive ping to its member.
     pub keep_alive_ms: u64,
     /// Whether a client waits for the member's first bytes before it sends a call.
     pub awaits_greeting: bool,
-    /// How many calls a client may have open at the same time, all over one connection.
+    /// The number of calls that a client may have open at the same time, all over one connection.
     pub calls_at_once: u64,
-    /// How long the clients pause after each `load_ms` of calls. 0 means that they never pause.
+    /// The time for which the clients pause after each `load_ms` of calls. 0 means that they never pause.
     pub rest_ms: u64,
     pub load_ms: u64,
     /// Whether keys, values, operands and permissions include edge cases: empty, equal, prefixes of each other, or one
@@ -39,7 +39,7 @@ pub struct WorkloadOptions {
     pub late_rate_percent: u64,
     /// The length of the longest values, in bytes.
     pub value_bytes_max: u64,
-    /// How many watchers share a client's stream.
+    /// The number of watchers that share a client's stream.
     pub watches: u64,
     /// The share of gets and ranges that are serializable, not linearizable.
     pub serializable_percent: u32,
@@ -143,7 +143,7 @@ impl WorkloadOptions {
         KeepAlive { interval, timeout }
     }
 
-    /// The first time from `time` on at which the load does not rest.
+    /// Returns `time`, or the end of the clients' pause if `time` falls into a pause.
     pub fn skip_rest(&self, time: Duration) -> Duration {
         let [load, cycle] = [self.load_ms, self.load_ms + self.rest_ms].map(Duration::from_millis);
         let into_cycle = Duration::from_nanos((time.as_nanos() % cycle.as_nanos().max(1)) as u64);

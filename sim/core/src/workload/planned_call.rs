@@ -10,7 +10,7 @@ const WAIT_MS_MAX: u64 = 60_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedCall {
-    /// When the call is made, in microseconds since the run began.
+    /// The time at which the call is made, in microseconds since the run began.
     pub at_us: u64,
     pub client: u64,
     /// Reports name the call by this number.
@@ -39,7 +39,7 @@ impl PlannedCall {
         planned.collect()
     }
 
-    /// Why no client can make this call. `None` if the call is valid.
+    /// Returns the reason why no client can make this call, or `None` if the call is valid.
     pub fn mistake(&self) -> Option<String> {
         const NO_LEASE: &str =
             "the member would choose a lease that no other call can name; expected another lease than 0";

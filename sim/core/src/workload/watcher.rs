@@ -28,7 +28,7 @@ use crate::{
 
 /// The pause before the client opens another stream, or a watcher acts again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a stream or a watch lasts if there is no trouble, in milliseconds.
+/// The possible lifetimes of a stream or a watch that does not fail, in milliseconds.
 const DURATIONS_MS: [u64; 4] = [500, 2_000, 10_000, 30_000];
 /// The longest time between two requests for a progress notification, in milliseconds.
 const PROGRESS_MS: u64 = 2_000;
@@ -72,7 +72,7 @@ struct Watcher {
     /// The number of watches that the watcher has created.
     watches: u64,
     state: State,
-    /// When the watcher next creates or cancels a watch.
+    /// The time at which the watcher next creates or cancels a watch.
     acts_at: Duration,
 }
 

@@ -82,7 +82,7 @@ pub struct SimClock {
 struct ClockState {
     /// The true time at which the clock's rate last changed.
     changed_at: Duration,
-    /// What the clock's own monotonic time was at `changed_at`.
+    /// The clock's own monotonic time at `changed_at`.
     local_then: Duration,
     /// The clock's own drift: microseconds that it gains in a second of true time, negative if it loses.
     own_ppm: i64,
@@ -96,7 +96,7 @@ struct ClockState {
 }
 
 impl SimClock {
-    /// `wall` is the wall time at the start of the simulation, since the Unix epoch.
+    /// Creates a clock. `wall` is the wall time at the start of the simulation, since the Unix epoch.
     pub fn new(time: SimTime, wall: Duration, drift_ppm: i32) -> SimClock {
         let state = ClockState {
             changed_at: Duration::ZERO,
@@ -163,7 +163,7 @@ impl SimClock {
         self.state.lock().wall_reads
     }
 
-    /// How often wall time has jumped.
+    /// Returns the number of times that wall time has jumped.
     pub fn jumps(&self) -> u64 {
         self.state.lock().jumps
     }

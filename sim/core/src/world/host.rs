@@ -44,7 +44,7 @@ pub struct Machine {
     pub net: SimNet,
     pub observer: Arc<dyn WorldObserver>,
     pub seed: Seed,
-    /// How long a computation takes that the node runs in a background thread.
+    /// The duration of a computation that the node runs in a background thread.
     pub computation: Duration,
 }
 
@@ -106,7 +106,7 @@ impl Probe for ObservedProbe {
     }
 }
 
-/// Discards the events of a process, and notes only whether there were any. A node reports none before it has a
+/// Discards the events of a process, and notes only whether there were any. A node reports no events before it has a
 /// cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Unobserved {

@@ -22,7 +22,7 @@ use super::{
     seed::Seed,
 };
 
-/// How often a waiting caller polls a process.
+/// The interval at which a waiting caller polls a process.
 const LOOK: Duration = Duration::from_millis(1);
 
 pub struct IsolatedNet {
@@ -39,17 +39,17 @@ pub struct IsolatedMachine {
     process: Process,
     stop: Option<oneshot::Sender<()>>,
     progress: Arc<Mutex<Progress>>,
-    /// What the next process is told about its memory.
+    /// The memory figures that are reported to the next process.
     pub memory: Option<Memory>,
 }
 
-/// How far the latest process has come.
+/// The progress of the latest process.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     /// The process's [`NodeEvent::Recovered`] event, once it has reported one.
     pub recovered: Option<NodeEvent>,
     pub serves: bool,
-    /// How the process has ended: `Ok` if it was asked to stop, and otherwise its error.
+    /// The result of the process, once it has ended: `Ok` if it was asked to stop, and otherwise its error.
     pub end: Option<Result<(), String>>,
     /// Whether the process has exited in order to be repaired at its next start.
     pub awaits_repair: bool,

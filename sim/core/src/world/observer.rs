@@ -1,5 +1,5 @@
-//! What the world reports, as it happens: the starts and ends of processes, their events, and everything that enters or
-//! leaves a process.
+//! The observer to which the world reports as things happen. It gets the starts and ends of processes, their events,
+//! and everything that enters or leaves a process.
 use detcd_node::event::NodeEvent;
 
 use super::{
@@ -8,12 +8,12 @@ use super::{
     net::NetObserver,
 };
 
-/// How a process ended by itself.
+/// The way in which a process ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ExitKind {
     /// The process was asked to stop, as SIGTERM does.
     Stopped,
-    /// The process has made way for a new one, which begins with a repair.
+    /// The process has exited so that a new process can start and repair the member's data.
     Repair,
     /// The cluster has removed this member.
     Removed,

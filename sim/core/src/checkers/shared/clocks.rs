@@ -31,8 +31,8 @@ impl Clocks {
         self.count(from, to, |drifts| drifts.get(node.0 - 1).copied())
     }
 
-    /// The most nanoseconds that members can measure between two times. They measure this much if the leader always has
-    /// the fastest clock.
+    /// Returns the longest duration that members can measure between two times, in nanoseconds. They measure that
+    /// duration if the leader always has the fastest clock.
     pub fn longest(&self, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.iter().copied().max())
     }

@@ -1,4 +1,4 @@
-//! What a checker is, and what it can find.
+//! The `Checker` trait, and the types of a checker's results.
 use std::ops::{Add, AddAssign};
 
 use crate::history::{NodeNumber, OpId, Stamped};
@@ -19,7 +19,7 @@ pub trait Checker: Send {
 /// The result of checking one event: how much the checker checked, or why it stops.
 pub type Finding = Result<Counts, Stop>;
 
-/// How many facts a checker has verified. A run in which a checker checked nothing proves nothing.
+/// The number of facts that a checker has verified. A run in which a checker checked nothing proves nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Counts {
@@ -50,7 +50,7 @@ impl AddAssign for Counts {
     }
 }
 
-/// Why a checker stops before the end of the run.
+/// The reason why a checker stops before the end of the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
     Violation(Box<Violation>),
@@ -153,7 +153,7 @@ impl Violation {
     }
 }
 
-/// What a checker found in a whole run.
+/// The result of a checker for a whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Holds {

@@ -18,25 +18,28 @@ pub const SETTLED: u64 = 5;
 /// The healthy nodes. Invariant: if any node is healthy, so is a quorum of the voters.
 #[derive(Default)]
 pub struct Healthy {
-    /// How much longer than [`SETTLED`] election timeouts a member may wait on a silent connection before it replaces
-    /// it, in simulated nanoseconds.
+    /// The time by which a member's wait on a silent connection may exceed [`SETTLED`] election timeouts, in simulated
+    /// nanoseconds. After the wait, the member replaces the connection.
     excess_silence_ns: u64,
-    /// For each pair of nodes, until when their connection counts as silent after a fault. A silence counts for at most
-    /// `excess_silence_ns`, because [`SETTLED`] already allows for the rest.
+    /// For each pair of nodes, the time until which their connection counts as silent after a fault. A silence counts
+    /// for at most `excess_silence_ns`, because [`SETTLED`] already allows for the rest.
     silent: BTreeMap<[NodeNumber; 2], Nanos>,
-    /// Since when each node has been healthy without interruption. The time is in the future while the node waits for a
-    /// connection that is still silent after a fault.
+    /// The time since which each node has been healthy without interruption. The time is in the future while the node
+    /// waits for a connection that is still silent after a fault.
     since: PerNode<Option<Nanos>>,
-    /// Since when each node is unaffected by faults, except that a partition may divide it from others.
+    /// The time since which no fault has affected each node. A partition that separates a node from others does not
+    /// count.
     unaffected_since: PerNode<Option<Nanos>>,
-    /// When an operator last began or finished a change of the cluster, and whether a change is in progress now.
+    /// The time at which an operator last began or finished a change of the cluster, and whether a change is in
+    /// progress now.
     changing: (Nanos, bool),
-    /// The latest leader, its term, and since when it leads.
+    /// The latest leader, its term, and the time since which it has led.
     leader: Option<(u64, NodeNumber, Nanos)>,
 }
 
 impl Healthy {
-    /// `silence_ms` is the longest that a member waits on a silent connection.
+    /// Creates a tracker in which no node is healthy yet. `silence_ms` is the longest that a member waits on a silent
+    /// connection.
     pub fn new(election_ms: u64, silence_ms: u64) -> Healthy {
         Healthy {
             excess_silence_ns: silence_ms.saturating_sub(SETTLED * election_ms) * 1_000_000,
@@ -98,18 +101,20 @@ impl Healthy {
         self.leader.take_if(|(_, leader, _)| *leader == node);
     }
 
-    /// Since when this node has been healthy while no operator was changing the cluster.
+    /// Returns the time since which this node has been healthy while no operator was changing the cluster.
     pub fn since(&self, node: NodeNumber) -> Option<Nanos> {
         let (changed_at, is_changing) = self.changing;
         self.since[node].filter(|_| !is_changing).map(|since| since.max(changed_at))
     }
 
-    /// Since when this node has been healthy, even if an operator was changing the cluster in that time.
+    /// Returns the time since which this node has been healthy, even if an operator was changing the cluster in that
+    /// time.
     pub fn since_despite_changes(&self, node: NodeNumber) -> Option<Nanos> {
         self.since[node]
     }
 
-    /// Since when no fault has affected this node, apart from partitions that separate it from other nodes.
+    /// Returns the time since which no fault has affected this node, apart from partitions that separate it from other
+    /// nodes.
     pub fn unaffected_since(&self, node: NodeNumber) -> Option<Nanos> {
         self.unaffected_since[node]
     }
@@ -119,13 +124,14 @@ impl Healthy {
         self.since.iter().map(|(node, _)| node).filter(|node| self.since(*node).is_some())
     }
 
-    /// The latest leader, and since when it has been both leader and healthy. `None` if it is not healthy.
+    /// Returns the latest leader, and the time since which it has been both leader and healthy. `None` if it is not
+    /// healthy.
     pub fn leader(&self) -> Option<(NodeNumber, Nanos)> {
         let (_, leader, elected_at) = self.leader?;
         Some((leader, self.since(leader)?.max(elected_at)))
     }
 
-    /// Since when a quorum of the voters is healthy without interruption.
+    /// Returns the time since which a quorum of the voters has been healthy without interruption.
     pub fn quorum_since(&self, config: &LatestConfig) -> Option<Nanos> {
         let voters = config.voters();
         let quorum = voters.len() / 2 + 1;
@@ -134,7 +140,8 @@ impl Healthy {
         since.get(quorum - 1).copied()
     }
 
-    /// Since when calls at this node should succeed, because the node, the leader and a quorum have all been healthy.
+    /// Returns the time since which calls at this node should succeed, because the node, the leader and a quorum have
+    /// all been healthy.
     pub fn serves_since(&self, node: NodeNumber, config: &LatestConfig) -> Option<Nanos> {
         if config.removed_at(node).is_some() {
             return None;

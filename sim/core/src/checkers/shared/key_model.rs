@@ -11,7 +11,7 @@ use crate::{describe, history::Text};
 /// The value of a key and its version; `None` if the key does not exist.
 pub type Value = Option<(Text, i64)>;
 
-/// What a call did to the key. If the call got no answer, there are several alternatives.
+/// The effect of a call on the key. If the call got no answer, there are several alternatives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyOp {
     /// The sequences of steps that the call may have taken. There is at least one.

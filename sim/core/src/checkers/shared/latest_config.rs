@@ -17,12 +17,12 @@ pub struct LatestConfig {
     index: u64,
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// When each former learner stopped being a learner, by member id. A removed learner counts as a learner for as
-    /// long as it runs.
+    /// The time at which each former learner stopped being a learner, by member id. A removed learner counts as a
+    /// learner for as long as it runs.
     learner_until: BTreeMap<u64, Nanos>,
-    /// Until when each node was a learner according to its own view of the membership.
+    /// The time until which each node was a learner according to its own view of the membership.
     own_learner_until: PerNode<Option<Nanos>>,
-    /// When members were removed.
+    /// The time at which each removed member was removed, by member id.
     removed: BTreeMap<u64, Nanos>,
 }
 
@@ -68,14 +68,14 @@ impl LatestConfig {
         self.voters.iter().map(node_of)
     }
 
-    /// When the member that last started on this node was removed.
+    /// Returns the removal time of the member that last started on this node, or `None` if that member was not removed.
     pub fn removed_at(&self, node: NodeNumber) -> Option<Nanos> {
         self.removed.get(&self.members[node]).copied()
     }
 
-    /// Whether `error` is the error with which a learner rejects a request, and the node's member was a learner at some
-    /// time after `since`. A promoted member still counts as a learner if it has not learned of its promotion and the
-    /// network delays its peers' messages.
+    /// Whether `error` is a learner's rejection of a request, from a member that was a learner at some time after
+    /// `since`. A promoted member still counts as a learner if it has not learned of its promotion and the network
+    /// delays its peers' messages.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);

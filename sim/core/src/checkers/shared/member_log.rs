@@ -41,7 +41,7 @@ pub struct HardState {
     pub vote: u64,
 }
 
-/// What a member reads from its disk when it starts.
+/// The log and the hard state that a member reads from its disk when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredLog {
     pub hard_state: HardState,
@@ -86,7 +86,8 @@ pub struct MemberLog {
     has_started: bool,
     /// Whether the scenario changed the content of the disk. If so, what the member recovers proves nothing.
     is_tampered: bool,
-    /// The index and term of each snapshot with which the member has begun a repair since it last recovered.
+    /// The snapshots that the member has begun to install for a repair since it last recovered, each as its index and
+    /// term.
     repairs: Vec<(u64, u64)>,
 }
 

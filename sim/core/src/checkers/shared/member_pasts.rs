@@ -18,7 +18,8 @@ pub struct MemberPasts {
     /// The last position in the node's recorded past at which its process ran as a separate cluster, with an empty
     /// store.
     own_cluster_at: PerNode<Option<usize>>,
-    /// The position right after `own_cluster_at`. It is set when the process that ran the separate cluster has ended.
+    /// The position in the node's recorded past right after `own_cluster_at`. It is set once the process that ran the
+    /// separate cluster has ended.
     own_cluster_end: PerNode<usize>,
 }
 

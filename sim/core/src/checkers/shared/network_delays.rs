@@ -13,7 +13,7 @@ const NEVER: Nanos = Nanos(u64::MAX);
 
 #[derive(Default)]
 pub struct NetworkDelays {
-    /// Until when bytes between two hosts are delayed, in either direction.
+    /// For each pair of hosts, the time until which bytes between them are delayed, in either direction.
     until: BTreeMap<(Host, Host), Nanos>,
 }
 

@@ -1,5 +1,5 @@
-//! What a member knows of its cluster according to its own events: the voters and, if it leads, how much the others
-//! have acknowledged.
+//! A member's own view of its cluster, built from that member's events: the voters and, if the member leads, the
+//! entries that the others have acknowledged.
 use std::collections::BTreeMap;
 
 use detcd_core::{

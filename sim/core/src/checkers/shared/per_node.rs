@@ -1,4 +1,4 @@
-//! What a checker keeps for each node, or for the member that runs on it.
+//! Containers in which a checker keeps one value for each node, or for the member on each node.
 use std::ops::{Index, IndexMut};
 
 use crate::history::NodeNumber;
@@ -18,7 +18,7 @@ impl<T: Default> Default for PerNode<T> {
 }
 
 impl<T> PerNode<T> {
-    /// The nodes up to the last one that was written to.
+    /// Iterates over the nodes and their values, up to the highest node whose value has been set.
     pub fn iter(&self) -> impl Iterator<Item = (NodeNumber, &T)> {
         (1..).map(NodeNumber).zip(&self.values)
     }

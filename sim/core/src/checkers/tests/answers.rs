@@ -375,7 +375,8 @@ fn key_linearizability_tries_the_order_of_the_log_first() {
     assert!(!matches!(read_amid_writes(99), Verdict::Holds { .. }), "{:?}", read_amid_writes(99));
 }
 
-/// The history has only calls, answers, and which writes were applied. All indexes and revisions are the same.
+/// The test keeps only the calls, their answers, and the events that show which writes were applied. In those events it
+/// sets all indexes and revisions to 1.
 #[test]
 fn key_linearizability_needs_no_index_and_no_revision() {
     type Change = fn(&mut History) -> bool;

@@ -34,7 +34,8 @@ fn a_healthy_leader_that_stops_leading_breaks_availability() {
 
 #[test]
 fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_election_timeout() {
-    // The packets of this many followers are delayed between these times, in election timeouts before it steps down.
+    // The closure delays the packets of `followers` followers. The delay lasts from `from` to `to`, both counted in
+    // election timeouts before the leader steps down.
     let is_violated = |followers: usize, from: f64, to: f64| {
         let mut history = super::correct(1);
         let (leader, deposed_at) = depose(&mut history).expect("it has a leader");

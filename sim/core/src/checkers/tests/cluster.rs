@@ -76,7 +76,7 @@ struct Batch {
     commit: usize,
 }
 
-/// Something that is scheduled to happen at a certain time. An act that is meant for one particular process of a member
+/// An action that is scheduled for a certain time. An action that is meant for one particular process of a member
 /// carries the incarnation number of that process.
 pub enum Act {
     Next { client: u64 },
@@ -102,7 +102,7 @@ pub enum Act {
     Phase(Phase),
 }
 
-/// A correct history, and the store at each revision.
+/// Generates a correct history, and returns it together with the state of the store at each revision.
 pub fn history(seed: u64, members: usize) -> (Vec<Stamped>, Vec<State>) {
     let mut world = World::new(seed, members);
     while let Some(((at, _), act)) = world.queue.pop_first() {

@@ -55,7 +55,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
     expected_outcome: ExpectedOutcome::Converges,
 };
 
-/// How many correct histories each change is tried on.
+/// The number of correct histories on which each change is tried.
 const SEEDS: u64 = 5;
 
 /// The correct histories. They are shared, because they take longer to make than to check.
@@ -201,7 +201,7 @@ impl History {
         }
     }
 
-    /// Changes the answer to the right one at a past revision.
+    /// Replaces the call's answer with the answer that would have been correct at the past `revision`.
     fn answer_then(&mut self, done: &Done, revision: i64) {
         let state = self.states[revision as usize].clone();
         let answer = self.answer(done.at);

@@ -325,7 +325,7 @@ fn logs_that_differ_break_log_matching() {
         *hash += 1;
         true
     });
-    // The entries are the same, but they follow a different entry.
+    // Two members have the same later entries, but the entry before those differs.
     breaks_both(LOGS, &[DURABILITY], move |history| {
         let at = leaders_entry(history);
         let NodeEvent::Appended { term, .. } = history.node_event(at) else { unreachable!() };
@@ -504,7 +504,7 @@ fn a_committed_entry_counts_without_an_acknowledgement_and_without_a_leader() {
     assert!(matches!(after_a_commit(&[(2, appended), (2, committed)]), Verdict::Violated(_)));
 }
 
-/// A leader's votes may arrive late. Such a leader cannot commit anything.
+/// Votes may arrive late, and elect a leader of a term that is already over. That leader cannot commit anything.
 #[test]
 fn a_leader_of_a_past_term_may_lack_later_writes() {
     assert!(matches!(elected_late(4), Verdict::Holds { .. }), "{:?}", elected_late(4));

@@ -136,7 +136,8 @@ fn conf_changes_come_one_after_another() {
     let followed = |batches: &[NodeEvent]| [&change(3)[..], &change(4), batches].concat();
     after_start(&followed(&[written(1, 2, 0, 3, 4)]), "at most one conf change");
     after_start(&followed(&[written(1, 2, 0, 3, 3), written(2, 2, 0, 3, 4)]), "");
-    // No member or caller may learn that a conf change is committed while this is not durable.
+    // A member must not tell a peer or a caller that a conf change is committed before its own disk has that commit
+    // index.
     let term = [written(1, 2, 0, 2, 0), durable(1)];
     let heartbeat = || sent("heartbeat", 2, 0, 3);
     let told = "its disk to know that conf change 3 is committed";

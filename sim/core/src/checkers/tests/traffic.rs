@@ -217,7 +217,7 @@ impl World {
         }
     }
 
-    /// The call, if the process that received it still runs.
+    /// Returns the call if it is still open and the process that received it still runs.
     fn open_call(&self, op: u64) -> Option<&Op> {
         let state = &self.ops[&op];
         let member = &self.members[state.at];

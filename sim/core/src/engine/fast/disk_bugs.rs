@@ -22,7 +22,8 @@ pub struct DiskBug {
     bug: Option<InjectedBug>,
     node: NodeNumber,
     syncs: u64,
-    /// What is really durable, if the bug has skipped an fsync and the member believes that more is durable.
+    /// The state that is really durable, if the bug has skipped an fsync. The member then believes that more is
+    /// durable.
     really: Option<Recovered>,
     /// The older snapshot that a power loss brings back.
     earlier_snapshot: Option<Snapshot>,
@@ -55,7 +56,7 @@ impl DiskBug {
         }
     }
 
-    /// Changes what a process has read at its start.
+    /// Applies the bug to the log that a process has read from its disk at its start.
     pub fn read(&self, recovered: &mut Recovered) {
         for entry in recovered.entries.iter_mut().filter(|_| self.node.0 == 1) {
             match self.bug {

@@ -29,7 +29,7 @@ pub struct Faults {
 struct Active {
     name: Text,
     targets: Vec<NodeNumber>,
-    /// How many of the targets' messages had been lost or delayed before the fault began.
+    /// The number of messages from and to the targets that had been lost or delayed before the fault began.
     disturbed: u64,
 }
 
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Why the fault cannot be injected now, if it cannot.
+    /// Returns the reason why the fault cannot be injected now, or `None` if it can be injected.
     fn obstacle(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> Option<String> {
         if targets.is_empty() {
             return Some(format!("there was no target (on = {})", planned.target));

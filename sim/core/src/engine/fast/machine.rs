@@ -64,7 +64,8 @@ pub struct Running {
     clock: (Duration, Duration),
     /// Snapshots from a leader that are neither installed nor dropped.
     pub received: BTreeMap<Index, Snapshot>,
-    /// A checkpoint that waits until the commit index on the disk covers it.
+    /// A checkpoint that is not written yet. It is written once the commit index on the disk has reached the
+    /// checkpoint's index.
     checkpoint: Option<Snapshot>,
 }
 
@@ -114,7 +115,7 @@ impl Machine {
         (MILLION + self.drift_ppm).max(MILLION / 2)
     }
 
-    /// How much the machine's clock advances in this much true time.
+    /// Converts a duration of true time to the duration that the machine's drifting clock measures.
     fn local(&self, time: Duration) -> Duration {
         Duration::from_nanos((time.as_nanos() as i128 * i128::from(self.rate_ppm()) / i128::from(MILLION)) as u64)
     }
@@ -147,7 +148,7 @@ impl World {
         self.recorder.record(Event::Node { node, event });
     }
 
-    /// Starts a process, if the machine has a member, and nothing keeps it down.
+    /// Starts a process, unless one is running, the machine has no member, or a fault blocks the start.
     pub(super) fn start(&mut self, node: NodeNumber) {
         let machine = self.machine(node);
         if machine.process.is_some() || machine.start_blocks > 0 || machine.member == MemberId(0) {

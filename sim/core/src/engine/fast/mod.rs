@@ -44,10 +44,10 @@ use crate::{
     },
 };
 
-/// How long the operator may need for a change after the faults, in election timeouts.
+/// The time limit for the operator to finish a change after the faults have ended, in election timeouts.
 const CHANGE_ELECTIONS_MAX: u32 = 100;
 
-/// What the fast world needs of a run.
+/// The inputs of a run in the fast world.
 pub struct Setup {
     pub scenario: Arc<Scenario>,
     pub schedule: Schedule,

@@ -20,7 +20,7 @@ const COPY_ELECTIONS_MAX: u32 = 3;
 /// For one in this many lost messages, the sender is told of the loss, as if its connection had been reset.
 const NOTICED_ONE_IN: u64 = 4;
 
-/// What faults do to the links. Nodes are counted from 1.
+/// The effects of the active faults on the links. Nodes are counted from 1.
 #[derive(Default)]
 pub struct Network {
     /// The number of faults that cut each link, by sender and receiver.
@@ -32,7 +32,7 @@ pub struct Network {
 }
 
 impl World {
-    /// How long a message takes. `None` if it is lost.
+    /// Returns the time that a message takes to arrive, or `None` if the message is lost.
     fn travel(&mut self, from: NodeNumber, to: NodeNumber) -> Option<Duration> {
         let Link { latency_us_min, latency_us_mean, .. } = self.scenario.network.nodes;
         let latency = self.draw(Delay::new(latency_us_min, latency_us_mean));
@@ -46,7 +46,7 @@ impl World {
         (!is_lost).then_some(latency + extra)
     }
 
-    /// How much later a duplicate of the message arrives, if there is one.
+    /// Decides at random whether a message is duplicated. If so, returns how much later the duplicate arrives.
     fn draw_copy(&mut self) -> Option<Duration> {
         happens(self.scenario.network.doubled_ppm, &mut self.random)
             .then(|| self.up_to(COPY_ELECTIONS_MAX * self.election))
@@ -60,7 +60,7 @@ impl World {
             }
             return;
         };
-        // A second copy of a proposal would be applied twice.
+        // Proposals are never duplicated, because a duplicated proposal would be applied twice.
         if let Some(late) = self.draw_copy().filter(|_| !message.is_proposal()) {
             self.after(takes + late, Due::Message(Box::new(message.clone())));
         }

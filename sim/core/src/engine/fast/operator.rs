@@ -14,7 +14,7 @@ use detcd_core::{
 use super::{Due, Process, World, machine::described};
 use crate::history::{CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer};
 
-/// How long the operator waits for an answer, in election timeouts.
+/// The time for which the operator waits for an answer, in election timeouts.
 const PATIENCE: u32 = 3;
 
 #[derive(Default)]

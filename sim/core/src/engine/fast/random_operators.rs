@@ -39,7 +39,7 @@ impl RandomOperators {
 }
 
 impl World {
-    /// Makes one request, and plans the next one unless that would be after `end`.
+    /// Makes one random request, and schedules the next request unless its time would be after `end`.
     pub(super) fn ask_at_random(&mut self, period: Duration, end: Duration) {
         let pause = self.up_to(2 * period);
         if self.now + pause < end {

@@ -10,7 +10,7 @@ use crate::{
     world::addresses::client_url,
 };
 
-/// How many election timeouts the last request may take after the end of the fault.
+/// The number of election timeouts that the last request may take after the end of the fault.
 const CANCEL_ELECTIONS: u32 = 2;
 const WRONG_TARGET: &str = "400 …invalid downgrade target version…";
 
@@ -56,7 +56,8 @@ impl Fault for Downgrade {
     }
 }
 
-/// Validates and cancels a downgrade, and asks for an invalid one. None of this changes the cluster.
+/// Sends three downgrade requests that do not change the cluster: a validation, a request for an invalid target
+/// version, and a cancellation.
 async fn refuse_mistakes(injection: &Injection<'_>) -> Option<()> {
     wait_for_version(injection, "3.6.0").await?;
     ask(injection, "VALIDATE", "3.5", &[r#"200 …"version":"3.6"}"#]).await?;

@@ -22,16 +22,16 @@ use crate::{workload::Channel, world::executor};
 const TRACE: u64 = 1 << 62;
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// A connection counts as left open by the member once it has been silent for this fraction of the timeout: 5 means one
-/// fifth.
+/// A connection counts as left open by the member once it has been silent for the request timeout divided by this
+/// number.
 const QUIET_DIVISOR: u32 = 5;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Exchange {
-    /// What to send. It is `POST /v3/kv/range` for HTTP/1, `GRPC /etcdserverpb.KV/Range` for gRPC, `FRAMES` for HTTP/2
-    /// frames after the preface, or `BYTES` for raw bytes. `FRAMES` and `BYTES` are followed by a description of what
-    /// is sent.
+    /// The kind of request to send. It is, for example, `POST /v3/kv/range` for HTTP/1, `GRPC /etcdserverpb.KV/Range`
+    /// for gRPC, `FRAMES` for HTTP/2 frames after the preface, or `BYTES` for raw bytes. `FRAMES` and `BYTES` are
+    /// followed by a description of what is sent.
     pub send: String,
     pub headers: BTreeMap<String, String>,
     /// The first bytes of the body, in hexadecimal with optional spaces. The rest of the body is the text in `body`,
@@ -45,9 +45,9 @@ pub struct Exchange {
     pub lists: BTreeMap<String, (usize, String)>,
     /// Whether to send the body as one compressed gRPC message.
     pub gzip: bool,
-    /// How many lines of an endless answer are read.
+    /// The number of lines to read from an endless answer.
     pub lines: Option<usize>,
-    /// How many bytes to read from an endless answer that has no lines.
+    /// The number of bytes to read from an endless answer that has no lines.
     pub bytes: Option<usize>,
 }
 

@@ -15,7 +15,7 @@ use crate::{
     world::addresses::{client_url, metrics_url, peer_url},
 };
 
-/// How many election timeouts a request may take.
+/// The timeout of a request, in election timeouts.
 const TIMEOUT_ELECTIONS: u32 = 5;
 
 static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
@@ -43,7 +43,7 @@ enum Port {
     Clients,
     Peers,
     Metrics,
-    /// The client port, for a request that is sent only if the member is configured to limit what browsers may do.
+    /// The client port. The request is sent only if the member is configured to limit what browsers may do.
     Browsers,
 }
 
@@ -94,7 +94,7 @@ impl Fault for OddRequests {
     }
 }
 
-/// What each `$NAME` in the table stands for.
+/// The value of each `$NAME` placeholder in the table.
 type Names = Vec<(&'static str, String)>;
 
 /// Looks up the values of the names. Returns `None` if the target does not report its cluster id.

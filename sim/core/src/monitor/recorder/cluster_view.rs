@@ -1,4 +1,5 @@
-//! What the nodes' events reveal about the cluster: its leader, its members, and what each node has on its disk.
+//! A view of the cluster that is built from the nodes' events: the leader, the members, and what each node has on its
+//! disk.
 use std::collections::{BTreeSet, VecDeque};
 
 use detcd_core::{
@@ -18,7 +19,7 @@ pub struct ClusterView {
     latest_config: (u64, Members),
 }
 
-/// Ids of members.
+/// The ids of the voters and of the learners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
     pub voters: Vec<u64>,
@@ -37,7 +38,8 @@ struct Node {
     durable: u64,
     /// The batches that are being written to disk, each as its number and the log's last index when the write began.
     writing: VecDeque<(u64, u64)>,
-    /// The peers that have a working stream to this node, opened by their current process.
+    /// The peers that have a working stream to this node. A stream counts only if the peer's current process has opened
+    /// it.
     peers: BTreeSet<u64>,
 }
 

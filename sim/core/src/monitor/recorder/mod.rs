@@ -41,7 +41,8 @@ use crate::{
     },
 };
 
-/// The history's initial capacity. Memory that is reserved but not touched costs nothing; growing copies the history.
+/// The initial capacity of the history, in events. It is large because reserved memory costs nothing until it is
+/// touched, whereas growing the history would copy it.
 const HISTORY_EVENTS: usize = 2_000_000;
 
 /// A handle to the record of a run. Clones share one record.
@@ -172,7 +173,7 @@ impl Recorder {
         self.0.lock().triggers.wait_for(trigger, target)
     }
 
-    /// Shows the watchdog that time passes, even if nothing happens.
+    /// Reports the current simulated time to the watchdog, so that it sees time pass even if there are no events.
     pub fn show_time(&self) {
         self.0.lock().now();
     }

@@ -18,8 +18,8 @@ pub struct Triggers(Vec<Waiter>);
 struct Waiter {
     trigger: Trigger,
     target: Target,
-    /// How often each node has reported the event that the trigger waits for. If the trigger has an `after` event, a
-    /// node has no count until it has reported that event.
+    /// The number of times that each node has reported the event that the trigger waits for. If the trigger has an
+    /// `after` event, a node has no count until it has reported that event.
     counts: BTreeMap<NodeNumber, u64>,
     sender: oneshot::Sender<NodeNumber>,
 }

@@ -32,7 +32,7 @@ impl InFlight {
     /// Observes an event of this member. Returns the message that arrives with it.
     pub fn observe(&mut self, member: u64, what: &NodeEvent, at: Nanos, number: u64) -> Option<Message> {
         match what {
-            // What was sent on this stream and has not arrived is lost.
+            // Messages that were sent on this stream and have not arrived are lost.
             NodeEvent::PeerLost { peer } => drop(self.links.remove(&(peer.0, member))),
             NodeEvent::PeerConnected { peer } => drop(self.new.insert((peer.0, member))),
             NodeEvent::Sent { to, kind, term, index, .. } => {

@@ -21,14 +21,14 @@ use crate::{
     history::{Event, Nanos, NodeNumber, OpId, Request, Stamped, Text, Watched, WatcherId},
 };
 
-/// The role of a member without a process.
+/// The role that is shown for a member whose process is not running.
 pub const DOWN: &str = "down";
 
 #[derive(Default)]
 pub struct Moment {
     /// The time of the last event.
     at: Nanos,
-    /// How many events have happened.
+    /// The number of events so far.
     events: u64,
     nodes: BTreeMap<NodeNumber, Node>,
     /// Messages that were sent and have not arrived. Some of them are lost.
@@ -54,7 +54,7 @@ pub struct Node {
     applied: (u64, i64),
     voters: Vec<MemberId>,
     learners: Vec<MemberId>,
-    /// What the disk is known to hold.
+    /// The state that is known to be on the disk.
     durable: Written,
     /// Batches that are being written, by their numbers.
     pending: BTreeMap<u64, Written>,
@@ -91,7 +91,7 @@ impl Default for Node {
 }
 
 impl Moment {
-    /// The moment after these events, which are the first ones of a run.
+    /// Returns the state of the cluster after `events`, which must begin with the first event of a run.
     pub fn after(events: &[Stamped]) -> Moment {
         let mut moment = Moment::default();
         for event in events {

@@ -86,12 +86,12 @@ struct Fault {
     nodes: Vec<String>,
 }
 
-/// What the page must know of an event without reading its text.
+/// The kind of an event, which the page must know without parsing the event's text.
 #[derive(Clone, Copy)]
 enum Kind {
     Other,
     Heartbeat,
-    /// The call of a read.
+    /// The event with which a client's read begins.
     Read,
 }
 
@@ -126,7 +126,7 @@ struct Timeline {
     state_text: Texts,
 }
 
-/// A list of numbers as the differences between neighbours, most of which are short.
+/// A delta-encoded list of numbers. It stores the differences between neighbours, because most of them have few digits.
 #[derive(Default, Serialize)]
 #[serde(transparent)]
 struct Numbers {

@@ -131,19 +131,20 @@ struct Story {
     members: BTreeMap<NodeNumber, Member>,
     /// The call of each request.
     calls: BTreeMap<RequestId, u64>,
-    /// The call that the entry belongs to, from when a member acknowledges the entry until the client gets the answer.
+    /// The call that the entry belongs to. It is set when a member acknowledges the entry, and cleared when the client
+    /// gets the answer.
     waiting: Option<u64>,
     /// Whether any member has appended the entry.
     has_begun: bool,
 }
 
-/// What a member has done with the entry.
+/// The progress of one member with the log entry that the story is about.
 #[derive(Default)]
 struct Member {
     has_it: bool,
     has_confirmed: bool,
     has_committed: bool,
-    /// The first batch with which the entry is written.
+    /// The id of the first batch that writes the entry to the member's disk.
     writing: Option<PersistId>,
     is_durable: bool,
 }

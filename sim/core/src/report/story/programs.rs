@@ -1,5 +1,5 @@
-//! What led to the failure of a program: which program held what, which faults struck, and what the program said and
-//! did last.
+//! Selects the events that led to the failure of a program: which program held what, which faults struck, and what the
+//! failed program printed and did last.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
@@ -9,11 +9,11 @@ use crate::{
     programs::MARK,
 };
 
-/// How many of the last turning points, such as faults and changes of a holder, are shown.
+/// The number of recent turning points that are shown. Faults and changes of a holder are examples of turning points.
 const TURNS_SHOWN: usize = 10;
-/// How many other events of the failed program are shown.
+/// The number of the failed program's own events that are shown in addition to the turning points.
 const OWN_SHOWN: usize = 5;
-/// How many lines are shown for each program that the failure names.
+/// The number of printed lines that are shown for each program that the failure names.
 const PRINTED_SHOWN: usize = 3;
 
 /// The story of the programs' failure. Empty if no program has done anything.
@@ -47,8 +47,8 @@ fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
     before.iter().filter(move |stamped| last.is_some() && applied(stamped) == last)
 }
 
-/// The lines that the programs named in the failure have printed since they last passed a check. Marks are left out,
-/// because they have events of their own.
+/// For each program that the failure names, returns the last lines that it has printed since it last passed a check.
+/// Lines with an `@detcd` mark are left out, because they have events of their own.
 fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterator<Item = &'a Stamped> {
     let why = match history.get(before.len()).map(|stamped| &stamped.event) {
         Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,

@@ -11,7 +11,7 @@ use crate::{
     history::{Event, Grant, Keys, Lease, NodeNumber, OpId, Put, Request, Stamped, Text},
 };
 
-/// What the requests of a story are about.
+/// The calls, keys and leases that the requests of a story refer to.
 #[derive(Default)]
 struct About<'a> {
     ops: BTreeSet<OpId>,

@@ -11,7 +11,7 @@ pub fn draw(seed: u64) -> String {
     let election = Election(100);
     let Election(ms) = election;
     let away_ms = draw.between(ms / 2, 3 * ms);
-    // This is longer than the checkers allow for an election.
+    // The leader stays away for longer than the checkers allow an election to take.
     let leaderless_ms = 12 * ms;
     let round_ms = away_ms + leaderless_ms + 4 * ms;
     let starts = Vec::from_iter((0..ROUNDS).map(|round| 5 * ms + round * round_ms));

@@ -89,7 +89,8 @@ pub fn is_sure(fault: &str) -> bool {
     SURE.iter().any(|kind| fault.contains(kind)) && !fault.contains("when = ")
 }
 
-/// Faults that harm no member, each with the most milliseconds that it may take. They come on top of the others.
+/// Faults that harm no member, each with its maximum duration in milliseconds. A run gets these in addition to its
+/// other faults.
 pub const TRIALS: [(&str, u64); 4] = [
     ("kind = 'odd_requests', requests = [5, 30]", 3_000),
     ("kind = 'recovery_drill', rounds = [1, 5]", 2_000),
@@ -132,14 +133,14 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         let fault = draw.one_of(&DESTRUCTIVE);
         let on = draw.one_of(&["any", "follower"]);
         let most = draw.between(12, 16);
-        // A rollback that the member cannot detect spares the leader, because others may lack some of its data.
+        // An undetectable disk rollback never targets the leader, because others may lack some of the leader's data.
         let on = if fault.ends_with("'disk_rollback'") { "follower" } else { on };
         faults.push(timed(draw, fault, on, most, 0));
     } else {
         let stopping = draw.between(1, 3);
         let longest = if nodes < 3 { 35 / (1 + stopping) } else { 15 };
         for _ in 0..stopping {
-            // Some faults last so long that the others must have moved on without the target.
+            // Some of these faults last so long that the other members must carry on without the target.
             let fault = draw.one_of(&STOPPING);
             let on = target(draw, nodes);
             let most = draw.one_of(&[1, 2, 3, 4, 6, 15]);
@@ -204,7 +205,7 @@ pub fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_left_out: 
     vec![format!("{fault}, on = 'any', at_ms = [{at_ms}], duration_ms = {duration_ms}")]
 }
 
-/// How often these faults occur in a run, not counting those that wait for an event.
+/// Returns how often these faults occur in a run. Faults that wait for an event are not counted.
 pub fn occurrences(faults: &[String], run_ms: u64) -> u64 {
     let every_ms = |fault: &String| fault.split_once("every_ms = ")?.1.split(',').next()?.parse::<u64>().ok();
     faults.iter().filter_map(every_ms).map(|every_ms| run_ms / every_ms).sum()

@@ -1,4 +1,4 @@
-//! What the clients of a mixed run do. A feature that is enabled is used often, so that its rare cases occur too.
+//! Picks the clients' load for a mixed run. A feature that is enabled is used often, so that its rare cases occur too.
 use super::Election;
 use crate::world::seed::Draw;
 
@@ -29,12 +29,13 @@ pub struct Load {
     pub nodes: u64,
     pub users: Users,
     pub is_quick: bool,
-    /// Whether the clients may pause their load now and then. They may if the run has so many faults that some will
-    /// occur outside the pauses.
+    /// Whether the clients may pause their load now and then. This is allowed if the run has so many faults that some
+    /// of them will occur outside the pauses.
     pub may_rest: bool,
     /// Whether there is a quota, so that the data must stay small.
     pub has_quota: bool,
-    /// Whether many clients work on few keys and time out quickly, so that each side of a partition has some of them.
+    /// Whether the run has many clients that work on few keys and time out quickly. With many clients, each side of a
+    /// partition has some.
     pub is_busy: bool,
 }
 
@@ -88,7 +89,8 @@ impl Load {
             format!("keep_alive_ms = {}", 10 * ms),
             format!("rest_ms = {}", if rests && may_rest { draw.between(1, 5) * ms } else { 0 }),
             format!("value_bytes_max = {bytes}"),
-            // With a lower share, faults and denials may leave no serializable read to check.
+            // With a lower share of serializable reads, faults and denials could make all of them fail, and leave none
+            // to check.
             format!("serializable_percent = {}", draw.between(25, 50)),
             format!("gateway_percent = {}", draw.one_of(&[0, 0, 0, 0, 10, 50])),
             format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),

@@ -95,11 +95,13 @@ pub const SMALL_LIMITS: [(&str, [u64; 3]); 16] = [
     ("parallel_write_work_max", [1, 3, 16]),
     ("pending_proposals_max", [8, 16, 64]),
     ("pending_reads_max", [8, 16, 64]),
-    // With a lower limit, a new member would need longer to catch up than faults give it.
+    // The values are not lower than this, because a new member would then need longer to catch up than the faults
+    // allow.
     ("append_bytes_max", [300, 1_000, 10_000]),
     ("appends_in_flight_max", [1, 2, 8]),
     ("uncommitted_bytes_max", [1, 100, 1_000]),
-    // With a lower limit, a follower would take one entry in each heartbeat interval, and the load would be too much.
+    // The values are not lower than this, because a follower would then take only one entry in each heartbeat interval,
+    // and could not keep up with the load.
     ("pending_writes_bytes_max", [200, 500, 2_000]),
     ("pending_read_index_max", [1, 2, 4]),
     ("watch_stream_bytes_max", [1, 200, 2_000]),

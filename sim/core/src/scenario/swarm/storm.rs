@@ -8,7 +8,7 @@ use super::{
 };
 use crate::world::seed::Seed;
 
-/// Faults that end a leader's term. Each occurs once in two election timeouts.
+/// Faults that end a leader's term. Such a fault occurs once in every two election timeouts.
 const DEPOSING: [&str; 4] =
     ["kind = 'kill'", "kind = 'power_loss'", "kind = 'power_loss', torn = false", "kind = 'stop'"];
 /// Short faults. Each occurs once in an election timeout.

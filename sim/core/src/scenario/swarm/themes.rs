@@ -17,7 +17,7 @@ pub struct Theme {
 
 pub const ALL: [&Theme; 7] = [&MINORITIES, &MINORITIES, &SNAPSHOTS, &SNAPSHOTS, &CHANGES, &CHANGES, &WRONG_DISKS];
 
-/// Several members still talk to each other, but are not a quorum.
+/// The theme in which a group of members can still talk to each other, but is too small for a quorum.
 const MINORITIES: Theme = Theme {
     nodes: &[4, 4, 5, 5, 5, 7],
     spares: 0,
@@ -75,7 +75,7 @@ const SNAPSHOTS: Theme = Theme {
     ],
 };
 
-/// The membership changes all the time, and members fail at the worst moments of these changes.
+/// The theme in which the membership changes all the time, and members fail at the worst moments of these changes.
 const CHANGES: Theme = Theme {
     nodes: &[3, 3, 3, 4, 5],
     spares: 1,
@@ -108,7 +108,7 @@ const CHANGES: Theme = Theme {
     ],
 };
 
-/// Members get directories that they must refuse.
+/// The theme in which members get wrong data directories, which they must refuse.
 const WRONG_DISKS: Theme = Theme {
     nodes: &[3, 3, 4, 5],
     spares: 0,

@@ -30,7 +30,8 @@ impl Drawing<'_> {
         if self.draw.chance(percent) { Maintenance::Raise(alarm) } else { Maintenance::Disarm(alarm) }
     }
 
-    /// If this call is to disarm an alarm, returns the next step of an operator who has noticed the alarm.
+    /// While an alarm is raised, decides at random whether this call tries to disarm it. If so, returns the operator's
+    /// next request, which lists the alarms or disarms one of them.
     pub(super) fn disarming(&mut self) -> Option<Maintenance> {
         if !self.known.is_alarmed || !self.draw.chance(DISARMING_PERCENT) {
             return None;

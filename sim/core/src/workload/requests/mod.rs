@@ -302,7 +302,8 @@ impl Drawing<'_> {
         Compare { keys, relation: self.draw.one_of(&relations), field }
     }
 
-    /// An operand that equals, or nearly equals, what the key had when it was last read.
+    /// Picks an edge-case operand for a compare. A number equals, or nearly equals, the one that the key had when it
+    /// was last read.
     fn operand_at_edge(&mut self, key: &Text) -> Field {
         let known = self.known.versions.get(key).cloned().unwrap_or_default();
         match self.draw.below(6) {

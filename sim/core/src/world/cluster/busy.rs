@@ -20,7 +20,7 @@ use crate::world::{
     seed::ChaCha8Rng,
 };
 
-/// The turns of one process.
+/// Pauses one process after each turn (iteration) of its event loop, to simulate the time that the turn's work takes.
 pub struct Turns {
     state: Arc<Mutex<ProcessState>>,
     process: Process,
@@ -31,21 +31,22 @@ pub struct Turns {
     turn: u64,
 }
 
-/// A waker that ends one turn when its time is over.
+/// A waker that resumes the process after the pause that follows a turn of its event loop, unless the process has been
+/// killed or is also paused for another reason.
 struct EndOfTurn {
     state: Arc<Mutex<ProcessState>>,
     process: Process,
     turn: u64,
 }
 
-/// The replica, with a pause of its process after each turn.
+/// A wrapper around a replica that pauses the replica's process after each turn of the event loop.
 struct Busy {
     replica: Box<dyn Step>,
     turns: Turns,
 }
 
 impl Turns {
-    /// Creates the turns of a process. It must be called within that process.
+    /// Creates the `Turns` for a process. This must be called from a task of that process.
     pub fn new(machine: &Machine, incarnation: u64, state: &Arc<Mutex<ProcessState>>, delay: Delay) -> Turns {
         let (state, rng) = (state.clone(), machine.seed.child("turns", incarnation).rng());
         Turns { state, process: Process::current(), time: SimTime::current(), delay, rng, turn: incarnation << 40 }
@@ -70,7 +71,7 @@ impl Turns {
 impl Wake for EndOfTurn {
     fn wake(self: Arc<Self>) {
         let mut state = self.state.lock();
-        // The process may have been killed since.
+        // The process may have been killed during the pause.
         if state.turn == Some(self.turn) {
             state.turn = None;
             if state.pauses.is_empty() {

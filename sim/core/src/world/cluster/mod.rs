@@ -31,7 +31,7 @@ use super::{
     seed::{Rng, Seed},
 };
 
-/// How to build a cluster.
+/// The settings from which a cluster is built.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
     pub nodes: usize,
@@ -59,15 +59,15 @@ pub struct ClusterOptions {
     /// Whether each process gets flags of its own, see `flags::vary`.
     pub varies_flags: bool,
     pub drift_ppm_max: u32,
-    /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
+    /// The time for which a process is busy with each turn of its event loop. The process does nothing else meanwhile.
     pub turn: Delay,
-    /// How long a computation takes that the node runs in a background thread.
+    /// The duration of a computation that the node runs in a background thread.
     pub computation: Duration,
     /// The client URL that the member of each machine advertises, if it is not the one at which the member listens.
     pub advertised: Vec<String>,
 }
 
-/// What members do for their store by themselves.
+/// The settings for the maintenance that members do on their store by themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Upkeep {
     pub retention: Option<Retention>,
@@ -128,9 +128,9 @@ struct ProcessState {
     turn: Option<u64>,
     /// The number of faults that prevent a start of the process.
     start_blocks: u32,
-    /// How the process ended by itself, if it did.
+    /// The exit of the process, if it ended by itself.
     exit: Option<Exit>,
-    /// The exits that current faults may cause, with one element for each such fault.
+    /// The kinds of exit that the active faults may cause. Each fault that may cause an exit adds one list.
     allowed_exits: Vec<&'static [ExitKind]>,
 }
 
@@ -223,7 +223,7 @@ impl Cluster {
         exits.collect()
     }
 
-    /// How the process ended by itself, if it did.
+    /// Returns the exit of the process if it ended by itself.
     pub fn exit(&self, number: NodeNumber) -> Option<Exit> {
         self.node(number).state.lock().exit.clone()
     }
@@ -300,7 +300,8 @@ impl Cluster {
         self.start_with(number, member, members, ClusterState::New);
     }
 
-    /// Whether a process with the flags of a new cluster has created one.
+    /// Whether this machine's process, which was started with the flags of a new cluster, has created a separate
+    /// cluster.
     pub fn has_created_cluster(&self, number: NodeNumber) -> bool {
         self.node(number).state.lock().apart.as_ref().is_some_and(Unobserved::has_cluster)
     }

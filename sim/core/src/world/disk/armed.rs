@@ -1,5 +1,5 @@
-//! The faults that are armed on a disk, and the operations that each waits for. `faults` arms them and carries them
-//! out.
+//! The faults that are armed on a disk, each with the operations that it applies to. The module `faults` arms these
+//! faults and carries them out.
 use std::{path::Path, sync::Arc, time::Duration};
 
 use super::DiskStats;
@@ -33,7 +33,7 @@ impl Paths {
 /// The operations to which a fault applies. What counts is when an operation takes effect, not when it is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultSpan {
-    /// This many of the next matching operations.
+    /// The next matching operations, up to this number.
     Next(u64),
     /// One matching operation, after this many that succeed.
     OneAfter(u64),
@@ -206,7 +206,7 @@ impl Misdirections {
     }
 }
 
-/// The steps so far, and the next crash point.
+/// The number of steps (operations that change the medium) so far, and the next crash point.
 #[derive(Default)]
 pub struct Crash {
     pub steps: u64,

@@ -55,7 +55,7 @@ impl Change {
     }
 }
 
-/// How much of one file's pending changes a power loss destroys. Losing everything and losing nothing are cases of
+/// The share of one file's pending changes a power loss destroys. Losing everything and losing nothing are cases of
 /// their own, because they would be unlikely if each of many sectors were decided separately.
 enum Loss {
     Everything,
@@ -104,7 +104,7 @@ impl Content {
         self.pending.push(change);
     }
 
-    /// What a process reads: the durable bytes with all pending changes applied.
+    /// Returns the bytes that a process would read, which are the durable bytes with all pending changes applied.
     pub fn read(&self, offset: u64, len: usize) -> Vec<u8> {
         let mut window = vec![0; len.min(self.len.saturating_sub(offset) as usize)];
         self.durable.read(offset, &mut window);
@@ -194,7 +194,8 @@ impl Content {
         dropped
     }
 
-    /// The parts of the first `count` changes that no later resize has cut off, split by sectors.
+    /// Returns the data that the first `count` pending changes write, split by sectors. Data that a later resize has
+    /// cut off is left out.
     fn surviving_writes(&self, count: usize) -> Vec<(u64, &[u8])> {
         let (mut parts, mut end) = (Vec::new(), u64::MAX);
         for (number, change) in self.pending.iter().enumerate().rev() {

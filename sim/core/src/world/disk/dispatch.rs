@@ -121,7 +121,7 @@ impl DiskState {
         self.files.values_mut().for_each(|inode| inode.queue.reschedule(until, &mut self.stats));
     }
 
-    /// When the last operation in flight takes effect.
+    /// Returns the time at which the last operation in flight takes effect.
     pub fn idle_at(&self) -> Duration {
         self.files.values().map(|inode| inode.queue.idle_at()).fold(self.dir_queue.idle_at(), Duration::max)
     }

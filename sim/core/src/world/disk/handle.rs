@@ -206,7 +206,8 @@ impl Drop for Operation {
         if self.file.is_some() {
             return;
         }
-        // If an open is dropped before it is polled to its end, its file must be closed, because it would stay locked.
+        // If the future of an `open` is dropped before it completes, the opened file must be closed here. Otherwise the
+        // file would stay locked.
         self.shared.with(|state, _| {
             let reply = self.completion.with(|completion| {
                 completion.abandoned = true;

@@ -38,7 +38,7 @@ pub enum Reply {
 /// Identifies one open file of one process. Ids are never reused.
 pub type HandleId = u64;
 
-/// Where the caller of an operation waits for its result.
+/// The slot in which the caller of an operation waits for the result.
 #[derive(Clone, Default)]
 pub struct Completion(Arc<Mutex<CompletionState>>);
 
@@ -46,7 +46,7 @@ pub struct Completion(Arc<Mutex<CompletionState>>);
 pub struct CompletionState {
     pub reply: Option<io::Result<Reply>>,
     pub waker: Option<Waker>,
-    /// When the operation takes effect. This can change while the operation is queued.
+    /// The time at which the operation takes effect. This can change while the operation is queued.
     pub due: Duration,
     /// The time for which `waker` has a timer.
     pub timer_at: Option<Duration>,
@@ -69,7 +69,7 @@ impl Completion {
 pub struct Job<W> {
     pub op: W,
     pub completion: Completion,
-    /// When the operation takes effect.
+    /// The time at which the operation takes effect.
     pub due: Duration,
     called: Duration,
     cost: Duration,
@@ -90,7 +90,7 @@ pub struct Cost {
 /// Operations take effect one at a time, in the order of their calls.
 pub struct Queue<W> {
     jobs: VecDeque<Job<W>>,
-    /// When the last operation takes effect.
+    /// The time at which the last operation takes effect.
     idle_at: Duration,
 }
 

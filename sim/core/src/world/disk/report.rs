@@ -1,4 +1,4 @@
-//! What a disk reports: counters, and events for its observer.
+//! The counters of a disk, and the events that it reports to its observer.
 use std::sync::Arc;
 
 /// The kinds of steps: operations that change the medium.
@@ -65,7 +65,7 @@ pub struct DiskStats {
     pub entries_lost: u64,
 }
 
-/// What happens on a disk. Offsets and lengths are in bytes. `hash` is the xxh3 of the data.
+/// An event on a disk. Offsets and lengths are in bytes. `hash` is the xxh3 of the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiskEvent {
     Created {

@@ -249,7 +249,8 @@ impl Tree {
         lost
     }
 
-    /// All files that have a name, or could have one after a power loss. Forgets the directories that have none.
+    /// Returns all files that have a name, or could have one after a power loss. Also forgets the directories that
+    /// neither have a name nor could have one.
     pub fn files(&mut self) -> BTreeSet<FileId> {
         let keys = self.pending.iter().flat_map(Change::keys_touched);
         let mut dirs: BTreeSet<DirId> = keys.map(|(dir, _)| *dir).chain([ROOT]).collect();

@@ -1,5 +1,5 @@
-//! The main future of a simulation, which runs until this future ends. Unlike other tasks, it may borrow from its
-//! caller.
+//! The main future of a simulation. The simulation runs until this future ends. Unlike other tasks, the main future may
+//! borrow from its caller.
 use std::{
     pin::Pin,
     sync::{

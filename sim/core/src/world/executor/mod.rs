@@ -35,7 +35,7 @@ pub use self::{
     time::{NEVER, SimTime, SleepUntil, sleep, timeout},
 };
 
-/// How long a task runs, in nanoseconds.
+/// The bounds of the simulated time that one poll of a task takes, in nanoseconds.
 const TASK_NS: (u64, u64) = (50, 100);
 
 /// The state of one simulation.

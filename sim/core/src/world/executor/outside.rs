@@ -4,8 +4,8 @@
 //! and cannot be repeated. No other simulation is affected.
 //!
 //! Invariants:
-//! - Another thread only leaves a task's waker here. The simulation's thread wakes the task, when no other one is
-//!   ready.
+//! - Another thread never wakes a task directly, but only queues the task's waker here. The simulation's thread wakes
+//!   the task when no other task is ready.
 //! - Simulated time is never ahead of real time. If the machine is too slow, simulated time falls behind, and later
 //!   catches up by at most [`CATCH_UP_MAX`]. If it caught up by more, it would run faster than the clocks of clients,
 //!   and a lease could end before its client can renew it.
@@ -21,7 +21,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{Process, SimTime, libc, time::Timers};
 
-/// How much time the simulation may make up for by running faster than real time.
+/// The largest delay that the simulation may make up for by running faster than real time.
 const CATCH_UP_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
@@ -109,7 +109,8 @@ impl Pace {
         Pace { outside }
     }
 
-    /// How far simulated time has fallen behind for good, because this machine was too slow.
+    /// Returns the time by which the simulation has permanently fallen behind real time, because this machine was too
+    /// slow.
     pub fn lost(&self) -> Duration {
         self.outside.state.lock().clock.map_or(Duration::ZERO, |clock| clock.lost)
     }
@@ -121,7 +122,7 @@ impl Drop for Pace {
     }
 }
 
-/// Leaves a task's waker for the simulation's thread.
+/// A waker for use by other threads. It queues the task's real waker, which the simulation's thread then wakes.
 struct Messenger {
     outside: Arc<Outside>,
     task: Waker,

@@ -108,7 +108,8 @@ impl Process {
         Task(Some(result.fallible()))
     }
 
-    /// Runs a task that is ready, holds it back, or drops it. Returns whether that took time.
+    /// Runs a task that is ready. If the process is paused, holds the task back instead, and if the process was killed,
+    /// drops the task. Returns false if the task was held back, which takes no simulated time.
     pub(super) fn run(self, task: Runnable<Process>) -> bool {
         if self.0.is_paused.load(Relaxed) && !self.is_killed() {
             self.0.tasks.lock().held.push(task);

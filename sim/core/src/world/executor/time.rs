@@ -20,7 +20,7 @@ use super::{Process, World, libc, random::Random};
 pub const NEVER: Duration = Duration::MAX;
 /// The shortest timeout, which is also the granularity of tokio's timers.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
-/// How late timers fire, as they do on a real machine.
+/// The delay with which timers fire. Timers on a real machine are late, too.
 const TIMER_LATE_NS: u64 = 50;
 const SECONDS_OF_YEAR: u64 = 365 * 24 * 60 * 60;
 const YEARS_UNTIL_2022: u64 = 52;
@@ -142,7 +142,8 @@ impl SimTime {
         self.0.timers.now_ns.store(now.as_nanos() as u64, Relaxed);
     }
 
-    /// Wakes at `at`, or at once if that has passed. Costs one timer and no task. [`NEVER`] costs nothing.
+    /// Wakes `waker` at the time `at`, or at once if that time has passed. This needs one timer and no task. For
+    /// [`NEVER`], no timer is set.
     pub fn wake_at(&self, at: Duration, waker: &Waker) {
         if at == NEVER {
             return;

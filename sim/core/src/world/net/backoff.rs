@@ -1,4 +1,4 @@
-//! When the kernel retransmits something that got no response.
+//! The schedule on which the kernel retransmits a segment that got no response.
 use std::{iter, time::Duration};
 
 /// An exponential backoff. The first pause is `first`, and each further one is twice as long, up to `longest`. The

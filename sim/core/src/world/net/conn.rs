@@ -64,7 +64,7 @@ pub struct Conn {
 }
 
 impl Conn {
-    /// `hosts` are the address and the epoch of the process at each end.
+    /// Creates a connection. `hosts` are the address and the epoch of the process at each end.
     pub fn new(number: u64, hosts: [(IpAddr, u64); 2], fabric: &mut Fabric) -> Conn {
         let [from, to] = hosts.map(|(host, _)| host);
         let (there, back) = (fabric.link(from, to), fabric.link(to, from));
@@ -336,7 +336,7 @@ impl Conn {
         self.retransmit(1, fabric);
     }
 
-    /// Plans the next retransmission or probe, now that it may get through.
+    /// Schedules this side's next retransmission or keepalive probe, now that a segment may get through again.
     fn retransmit(&mut self, side: Side, fabric: &mut Fabric) {
         let (is_open, is_closed) = (self.is_open(1 - side), self.is_closed(1 - side));
         let is_in_use = is_open && self.is_open(side);
@@ -511,8 +511,8 @@ impl Conn {
         self.schedule_failure(side, unanswered.since + timeout, io::ErrorKind::TimedOut, fabric);
     }
 
-    /// When this idle side last heard from the other end: the arrival of the last segment, or the last answered
-    /// keepalive probe after that.
+    /// Returns the time at which this idle side last heard from the other end: the arrival of the last segment, or the
+    /// last answered keepalive probe after that.
     fn last_probe(&self, side: Side, fabric: &Fabric) -> Duration {
         let heard_at = self.pipes.iter().map(|pipe| pipe.last_arrival.min(fabric.now)).max().unwrap_or_default();
         let into_pause =
@@ -536,7 +536,7 @@ impl Conn {
         if let Some(writer) = &self.ends[side].writer {
             fabric.time.wake_at(at, writer);
         }
-        // This failure can end the other side as well, so its reader must wake up at this time, too.
+        // This failure can end the other side as well, so the readers of both sides must wake up when it happens.
         self.schedule_reader(side, fabric);
         self.schedule_reader(1 - side, fabric);
     }

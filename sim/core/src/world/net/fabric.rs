@@ -89,7 +89,7 @@ impl Fabric {
         }
     }
 
-    /// Adds to the link's count of what a cut holds back, if the link is cut.
+    /// If the link is cut, adds `amount` to its `held_back` counter.
     pub fn count_held_back(&mut self, link: LinkId, amount: usize) {
         let link = &mut self.links[link];
         link.stats.held_back += if link.cut { amount as u64 } else { 0 };

@@ -51,7 +51,7 @@ pub struct Link {
     /// The number of current faults that corrupt snapshots.
     pub corrupting: u32,
     pub stats: LinkStats,
-    /// When the link has sent all bytes that were written so far.
+    /// The time at which the link will have sent all bytes that were written so far.
     busy_until: Duration,
     latency_rng: ChaCha8Rng,
     loss_rng: ChaCha8Rng,

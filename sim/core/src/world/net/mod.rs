@@ -62,11 +62,12 @@ pub struct NetParams {
     pub link: LinkParams,
     /// The parameters of the link from a host to itself.
     pub loopback: LinkParams,
-    /// When unacknowledged bytes are retransmitted. After the last attempt, the stream fails at its writer.
+    /// The schedule on which unacknowledged bytes are retransmitted. After the last attempt, the stream fails at its
+    /// writer.
     pub retransmission: Backoff,
     /// Like `retransmission`, for the SYN of a connect.
     pub connect: Backoff,
-    /// When keepalive probes are sent on an idle stream. The stream fails if none of them is answered.
+    /// The schedule on which keepalive probes are sent on an idle stream. The stream fails if none of them is answered.
     pub probe: Backoff,
     /// The capacity of one direction of a stream, in bytes. Bytes in flight and unread bytes count.
     pub window: usize,
@@ -118,7 +119,7 @@ pub struct NetStats {
     pub ends_killed: u64,
 }
 
-/// What happens on the network. `conn` numbers connections from 1. `hash` is the xxh3 of the segment's bytes.
+/// An event on the network. `conn` numbers connections from 1. `hash` is the xxh3 of the segment's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetEvent {
     Connected {

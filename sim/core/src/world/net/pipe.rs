@@ -13,14 +13,14 @@ use super::{
 #[derive(Clone, Copy)]
 pub struct Unanswered {
     pub since: Duration,
-    /// When the answer arrives. [`NEVER`] while no answer is possible.
+    /// The time at which the answer arrives. [`NEVER`] while no answer is possible.
     pub until: Duration,
     /// Whether this is a keepalive probe of an idle connection.
     pub is_probe: bool,
 }
 
 pub struct Segment {
-    /// When the segment arrives. [`NEVER`] while a cut link holds it back.
+    /// The time at which the segment arrives. [`NEVER`] while a cut link holds it back.
     pub arrives: Duration,
     pub bytes: Bytes,
     pub hash: u64,
@@ -43,7 +43,8 @@ pub struct Pipe {
     pub detector: SnapshotDetector,
     /// Whether the writer has shut down this direction.
     pub is_shut_down: bool,
-    /// What the writer has sent without getting an answer. `None` while everything is answered in time.
+    /// The transmission that the writer has sent without getting an answer. `None` while everything is answered in
+    /// time.
     pub unanswered: Option<Unanswered>,
     /// The writer's keepalive settings, if they differ from the network's default.
     pub probe: Option<Backoff>,

@@ -1,4 +1,4 @@
-//! What the kernel retransmits while a connection gets no answer, and when.
+//! Tests what the kernel retransmits while a connection gets no answer, and at which times.
 use detcd_node::runtime::host::ConnectionKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -11,7 +11,7 @@ use detcd_core::{
 
 use super::{Kept, require};
 
-/// What became of the requests to all members.
+/// The outcomes of the requests to all members.
 #[derive(Default)]
 pub struct Ledger {
     applied: BTreeMap<RequestId, (Index, Revision)>,

@@ -26,8 +26,9 @@ pub struct Storage {
     announced: Option<NodeEvent>,
     /// The term and hash of each entry that the replica has reported as appended and not yet put into a batch.
     appended: BTreeMap<Index, (Term, u64)>,
-    /// Whether the member is a pre-candidate and has not had to wait for its disk since it became one. Only then must
-    /// its pre-vote requests match its log. Otherwise they may describe an earlier state of the log.
+    /// Whether the member is a pre-candidate and has not had to wait for its disk since it became one. Only in that
+    /// case must its pre-vote requests match its current log. Otherwise the requests may describe an earlier state of
+    /// the log.
     is_log_at_rest: bool,
     /// The state of the state machine, as the replica last reported it.
     state: State,

@@ -43,7 +43,7 @@ impl Step for Scripted {
     }
 }
 
-/// The files of a member whose snapshot covers three entries.
+/// Returns the state that a member recovers from a snapshot of three entries.
 fn files() -> Recovered {
     let add =
         |id| ConfChange::Add(Member { id: MemberId(id), ..Member::initial("", vec![format!("http://m{id}")], "") });

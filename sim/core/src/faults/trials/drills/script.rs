@@ -37,7 +37,7 @@ pub struct Script {
     steps: Vec<Step>,
 }
 
-/// What a script requires of an etcd cluster.
+/// A requirement that a script has of the etcd cluster that it is played on.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {

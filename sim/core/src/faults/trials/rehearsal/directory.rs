@@ -51,7 +51,7 @@ pub struct Changes {
     rows: Vec<(String, Value, Value)>,
     /// Rows to leave out of `db`, each as bucket and key.
     without: Vec<(String, Value)>,
-    /// How many more keys `db` has. Each has a revision of its own, and a value of 500 bytes.
+    /// The number of additional keys in `db`. Each has a revision of its own, and a value of 500 bytes.
     more_keys: i64,
     /// The data of committed entries: commands, then conf changes.
     commands: Vec<Value>,

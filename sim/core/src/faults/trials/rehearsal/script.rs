@@ -33,7 +33,7 @@ pub static SCRIPTS: LazyLock<Vec<Script>> = LazyLock::new(|| {
 #[serde(deny_unknown_fields)]
 pub struct Script {
     pub name: String,
-    /// How often the script is played. This is for scripts whose steps choose random faults.
+    /// The number of times that the script is played. This is for scripts whose steps choose random faults.
     pub rounds: Option<u64>,
     /// The flags of all members.
     #[serde(default)]

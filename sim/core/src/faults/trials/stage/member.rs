@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// A member that neither serves nor exits within this time never will.
+/// The time limit for a starting member to serve or to exit. A member that has done neither by then never will.
 pub const PATIENCE: Duration = Duration::from_secs(3);
 /// The longest that a member may take to stop. It waits for open requests, at most until they time out.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -151,8 +151,8 @@ impl Member {
         }
     }
 
-    /// Returns `outcome`, the result of a start. If the member claims there that "nothing was changed" although its
-    /// files have changed, the text gets a prefix that says so.
+    /// Returns `outcome`, the text that describes the result of a start. If that text says "nothing was changed"
+    /// although the member's files have changed, adds a prefix that reports the change.
     pub async fn with_changes(&self, outcome: String) -> String {
         if outcome.contains("nothing was changed") && damage::fingerprint(self.machine.disk()).await != self.fingerprint
         {

@@ -39,7 +39,7 @@ use crate::{
     },
 };
 
-/// How often a waiting step polls the members.
+/// The interval at which a waiting step polls the members.
 const POLL: Duration = Duration::from_millis(2);
 /// The most keys that a step lists. If there are more, it reports only their number.
 const KEYS_TOLD_MAX: usize = 8;
@@ -58,7 +58,7 @@ pub struct Stage<'a> {
     seed: Seed,
     draw: Draw,
     token: String,
-    /// What each `$NAME` stands for.
+    /// The value of each `$NAME` placeholder.
     names: BTreeMap<String, String>,
     /// The faults that the script has caused so far, for reports.
     pub notes: Vec<String>,

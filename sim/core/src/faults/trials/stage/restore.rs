@@ -19,7 +19,7 @@ use super::{
     member::Member,
 };
 
-/// How many keys the right backup has.
+/// The number of keys in the right backup.
 const KEYS: u64 = 3;
 /// The term of a restored directory.
 const TERM: Term = Term(1);

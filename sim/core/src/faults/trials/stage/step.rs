@@ -31,7 +31,7 @@ pub struct Step {
     steps: Vec<Step>,
     /// A list of steps, of which a random one is played.
     one_of: Vec<Step>,
-    /// How often the step is played. The default is once.
+    /// The number of times that the step is played. The default is once.
     times: Option<usize>,
     /// The probability that the step is played.
     percent: Option<u64>,
@@ -160,7 +160,7 @@ pub fn read_scripts<S: DeserializeOwned>(name: &str, text: &str) -> Vec<S> {
     toml::from_str::<File<S>>(text).unwrap_or_else(|error| panic!("{name}.toml: {error}")).scripts
 }
 
-/// Panics on a mistake that would leave something unplayed or unchecked.
+/// Panics if a step has a mistake that would cause part of the script to be skipped or an answer to go unchecked.
 pub fn validate(script: &str, steps: &[Step]) {
     for step in steps {
         assert!(step.unknown.is_empty(), "a step of {script:?} has unknown fields: {}", step.unknown);

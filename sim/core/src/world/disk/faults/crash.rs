@@ -114,7 +114,7 @@ impl SimDisk {
         });
     }
 
-    /// What `lose_power_keeping` would leave.
+    /// Returns an image of the disk as `lose_power_keeping` would leave it with this mask.
     pub fn image_after_loss(&self, mask: u64) -> Image {
         self.0.with(|state, now| {
             state.complete_due(now);

@@ -30,7 +30,7 @@ pub struct BitRot {
     pub bits: u32,
 }
 
-/// The bytes from the first changed one to the last changed one in a sector.
+/// The range of a sector that bit rot has changed, from the first changed byte to the last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorruptedRange {
     pub path: Arc<str>,

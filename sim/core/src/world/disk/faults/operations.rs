@@ -98,7 +98,7 @@ impl SimDisk {
         })
     }
 
-    /// When the last operation in flight takes effect.
+    /// Returns the time at which the last operation in flight takes effect.
     pub fn idle_at(&self) -> Duration {
         self.0.with(|state, _| state.idle_at())
     }

@@ -1,4 +1,4 @@
-//! What becomes of the operations in flight when a process is killed or a machine loses power.
+//! Decides the fate of the operations in flight when a process is killed or a machine loses power.
 //!
 //! Both tear writes. A kill keeps the first pages of a write. A power loss keeps any of the unsynced sectors: see
 //! `Content::lose_power`.

@@ -59,8 +59,8 @@ fn states(synced: bool) -> (BTreeSet<String>, usize) {
 fn atomic_replacement_survives_every_crash() {
     let (letters, images) = states(true);
     assert_eq!(letters, ["oo", "nnn"].map(String::from).into());
-    // The images are: the old file alone, the old file with an empty temporary file, the old file with a temporary file
-    // of three sectors of which any are new, and the new file.
+    // The terms of the sum count these images: the old file alone, the old file plus an empty temporary file, the old
+    // file plus a temporary file in which any of the three sectors are written, and the new file.
     assert_eq!(images, 1 + 1 + 8 + 1);
 }
 

@@ -154,7 +154,8 @@ fn misdirected_write_overwrites_other_data_and_keeps_the_old() {
         a.write_sync(SECTOR + 7, vec![b'x'; S]).await.unwrap();
         let stats = test.disk.stats();
         assert_eq!((stats.misdirected_writes, stats.writes), (1, 3));
-        // Both sectors move with their complete content. Only one place has two sectors in a row.
+        // Both sectors that the write touches are misdirected with their complete content. Only one possible
+        // destination has two sectors in a row.
         let moved = [&[b'a'; 7][..], &[b'x'; S], &[b'a'; S - 7]].concat();
         let stands = || contents(&test.disk, "/d/a") == [b'a'; 3 * S] && contents(&test.disk, "/d/b") == moved;
         assert!(stands());

@@ -74,7 +74,7 @@ struct ModelFile {
     durable: Vec<u8>,
     durable_blocks: BTreeSet<usize>,
     events: Vec<Event>,
-    /// How many of the first events belong to a failed sync.
+    /// The number of events at the start of `events` that belong to a failed sync.
     clean: usize,
 }
 
