@@ -164,12 +164,12 @@ impl Cluster {
         self.members.iter().map(|member| member.endpoint().with_token(self.token.clone())).collect()
     }
 
-    /// The client endpoints at which the members expect TLS.
+    /// Returns the client endpoints at which the members expect TLS.
     pub fn tls_endpoints(&self) -> Vec<Endpoint> {
         self.members.iter().map(|member| Endpoint::loopback(member.tls.port())).collect()
     }
 
-    /// The directory that has each member's data directory, under the member's name.
+    /// Returns the parent of the members' data directories. Each data directory is named after its member.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -198,7 +198,7 @@ impl Cluster {
     }
 }
 
-/// How a process is ended.
+/// The way in which a member's process is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// The process gets SIGTERM.
@@ -296,7 +296,7 @@ fn write_certificate(dir: &Path) -> Result<(), Failure> {
         .map_err(|error| Failure::Run(format!("cannot write a certificate to {}: {error}", dir.display())))
 }
 
-/// The index of the last entry that a member has applied.
+/// Returns the index of the last entry that a member has applied.
 async fn applied(endpoint: &Endpoint) -> Result<u64, Failure> {
     let mut connection = Connection::open(endpoint).await?;
     let status = connection.maintenance.status(StatusRequest {}).await;

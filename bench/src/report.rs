@@ -116,13 +116,13 @@ impl ReportRow {
         self.rounds[0][0].iter().map(|(measure, _)| *measure).enumerate()
     }
 
-    /// The values of one measure and one competitor, one for each round.
+    /// Returns the values of one measure and one competitor, one for each round.
     fn values(&self, competitor: usize, measure: usize) -> Vec<f64> {
         self.rounds[competitor].iter().map(|readings| readings[measure].1).collect()
     }
 }
 
-/// The header of a table: columns of text, then columns of numbers.
+/// Returns the header of a table: columns of text, then columns of numbers.
 fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
     let alignment = vec!["---"; texts.len()].into_iter().chain(vec!["---:"; numbers.len()]);
     let alignment = table_line(alignment.map(String::from));
@@ -134,7 +134,7 @@ fn table_line(cells: impl Iterator<Item = String>) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// The median ratio of two competitors' values, which are in the order of the rounds.
+/// Returns the median ratio of two competitors' values, which are in the order of the rounds.
 fn ratio(first: &[f64], other: &[f64]) -> String {
     let ratios: Vec<_> = first.iter().zip(other).map(|(first, other)| first / other).collect();
     // A change in memory can be negative, and then a ratio is meaningless.

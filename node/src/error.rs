@@ -9,7 +9,7 @@ use detcd_core::{
     types::{ClusterId, MemberId, Revision},
 };
 
-/// How a node's run ended.
+/// The reason why a node has stopped running.
 #[derive(Debug)]
 pub enum ExitReason {
     /// The node was asked to stop.
@@ -32,7 +32,7 @@ fn repair_first(damaged: &Path) -> &'static str {
     if is_snapshot(damaged) { REPAIR } else { "" }
 }
 
-/// Whether this file is the snapshot in use, or one that is about to be used.
+/// Returns whether this file is the snapshot in use, or one that is about to be used.
 pub(crate) fn is_snapshot(path: &Path) -> bool {
     path.ends_with("snap/db") || path.to_string_lossy().ends_with(".snap.db")
 }
@@ -134,7 +134,7 @@ pub enum Failure {
     Removed { member: MemberId, cluster: ClusterId },
 }
 
-/// What to do if the member cannot listen on an address.
+/// Returns the advice for an operator whose member cannot listen on an address.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => "free the port, or choose another",

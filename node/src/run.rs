@@ -91,7 +91,8 @@ pub async fn run_with(
     }
 }
 
-/// Resolves once the next start will begin with a repair.
+/// Waits for an order to repair this member, and writes the order to disk, so that the next start begins with the
+/// repair.
 async fn repair_is_ordered(config: &Config, host: &Host, handle: &Handle) {
     loop {
         handle.repair.given().await;
@@ -286,7 +287,7 @@ struct Opened {
     storage: Storage,
     metadata: Metadata,
     recovered: Recovered,
-    /// Other members that peers listed, if this member's own log does not list them yet.
+    /// The other members, as peers have listed them. They are used while this member's own log does not list them yet.
     remotes: Vec<Member>,
     /// The identities of the other members' data directories, as far as a peer reported them.
     identities: Identities,
@@ -299,7 +300,8 @@ async fn open(config: &Config, host: &Host, has_data: bool, catch_up: &mut Catch
         if config.force_new_cluster {
             remove_others(config, &mut storage, metadata, &mut recovered).await?;
         }
-        // A member that joined and stopped before its leader sent the log does not know the others.
+        // The log is empty if this member joined a cluster but stopped before it received any entry. It must then ask
+        // its peers for the members again.
         let is_empty = recovered.last() == Index(0);
         let (mut remotes, mut identities) = Default::default();
         if is_empty {
@@ -343,7 +345,7 @@ async fn remove_others(
     Ok(())
 }
 
-/// This member's id and the log with which all initial members of a new cluster start.
+/// Returns this member's id and the log with which all initial members of a new cluster start.
 async fn bootstrap(config: &Config, host: &Host) -> Result<(Metadata, Recovered), Failure> {
     let initial = config.initial_members();
     let mut urls = config.advertise_peer_urls.clone();
@@ -357,8 +359,8 @@ async fn bootstrap(config: &Config, host: &Host) -> Result<(Metadata, Recovered)
     Ok((metadata, bootstrap_log(&initial)))
 }
 
-/// Whether the two lists of URLs resolve to the same addresses. One flag may use a host name, and another its IP
-/// address.
+/// Returns whether the two lists of URLs resolve to the same addresses. One flag may use a host name, and another its
+/// IP address.
 async fn stand_for_the_same(net: &dyn Net, one: &[String], other: &[String]) -> bool {
     let mut addresses = [BTreeSet::new(), BTreeSet::new()];
     for (urls, addresses) in [one, other].into_iter().zip(&mut addresses) {
@@ -429,8 +431,9 @@ async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<No
     }
 }
 
-/// Fails if the data directory is another member's: it was copied from that member's machine. This check comes before
-/// any raft message, because what a copy acknowledges is not on the disk of the original.
+/// Fails if the data directory belongs to another member, for example because it was copied from that member's machine.
+/// This check comes before any raft message. Otherwise this process would acknowledge entries in that member's name,
+/// although that member's disk does not have them.
 fn check_member(config: &Config, member: MemberId, membership: &Membership) -> Result<(), Failure> {
     let urls = &config.advertise_peer_urls;
     let advertised = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
@@ -442,8 +445,8 @@ fn check_member(config: &Config, member: MemberId, membership: &Membership) -> R
     }
 }
 
-/// Fails if the cluster has more learners than this member's limit, as etcd's `ValidateMaxLearnerConfig` does. With a
-/// lower limit than the others, this member would refuse a learner that an etcd member has added.
+/// Fails if the cluster has more learners than this member's limit, as etcd's `ValidateMaxLearnerConfig` does. If its
+/// limit were lower than that of the other members, this member would refuse a learner that an etcd member has added.
 fn check_learners<'a>(config: &Config, members: impl IntoIterator<Item = &'a Member>) -> Result<(), Failure> {
     let learners = members.into_iter().filter(|member| member.is_learner).count();
     if learners > config.learners_max { Err(Failure::TooManyLearners { learners }) } else { Ok(()) }

@@ -9,7 +9,7 @@ use std::{
 
 use crate::{Failure, measure::process::CpuTime};
 
-/// The time for which each number in the argument of [`command`] applies.
+/// The length of one interval of the load profile. [`command`] gets one number of busy cores for each interval.
 pub const PART: Duration = Duration::from_millis(100);
 /// In each slice of this length, a thread first spins for its share of the time and then sleeps.
 const SLICE: Duration = Duration::from_millis(10);

@@ -189,8 +189,8 @@ pub fn long_key_put(number: u64) -> PutRequest {
     PutRequest { key: long_bytes(LONG, number), ..Default::default() }
 }
 
-/// Returns 1.4 MB that begin with `start`. Only the last byte depends on `number`, and it does not sort in the order of
-/// the numbers.
+/// Returns 1.4 MB that begin with `start`. Only the last byte depends on `number`. That byte is scrambled, so
+/// consecutive numbers do not give sorted results.
 fn long_bytes(start: &str, number: u64) -> Bytes {
     let mut bytes = Vec::from(start);
     bytes.resize(1_400_000, 7);
@@ -345,8 +345,8 @@ pub fn many_leases(number: u64) -> Call {
     Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
-/// Builds a nested transaction that is full of operations. `make` receives the position of an operation and a scattered
-/// key number.
+/// Builds a nested transaction that is full of operations. `make` builds each operation from its position and a key
+/// number. The key numbers come in a shuffled order.
 fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
     nest(each, |lowest, at, key| lowest.success.push(op(make(at, key))))
 }

@@ -83,7 +83,7 @@ pub async fn wait(endpoint: &Endpoint) -> Result<Duration, Failure> {
     Ok(now().saturating_sub(end))
 }
 
-/// The time since 1970, which another process of this machine can compare with its own.
+/// Returns the time since the Unix epoch. Unlike an `Instant`, it can be compared between processes.
 fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970")
 }

@@ -156,7 +156,7 @@ impl Attack {
         value.get_name().to_owned()
     }
 
-    /// Whether the attack needs endpoints that expect TLS.
+    /// Returns whether the attack needs endpoints that expect TLS.
     pub fn needs_tls(self) -> bool {
         self == Attack::TlsHandshakes
     }

@@ -48,8 +48,8 @@ use crate::{
 
 /// The number of clients that repeat the same expensive call.
 const COPIES: u64 = 16;
-/// The attacker gives up after this time on anything that does not end by itself, such as a response that never comes.
-/// etcd needs 100 s to revoke the leases of [`Attack::LeaseExpiry`].
+/// The extra time that an attack may take beyond its planned duration, for example to wait for a response. After that,
+/// the attacker gives up. etcd needs 100 s to revoke the leases of [`Attack::LeaseExpiry`].
 const PATIENCE: Duration = Duration::from_secs(180);
 /// The number of past revisions that the watches of [`Attack::WatchRecentHistory`] read.
 const RECENT_HISTORY: i64 = 1_000;
@@ -63,7 +63,7 @@ pub struct AttackOptions {
     pub seconds: u64,
 }
 
-/// What an attacker reports on stdout, as JSON.
+/// The call counts and latencies that an attacker prints on stdout, as JSON.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Damage {
     /// The number of calls that were answered. In attacks with watches, each attack defines what counts as a call.
@@ -424,7 +424,7 @@ fn unless_untrusted(error: io::Error) -> io::Result<()> {
     }
 }
 
-/// The store's revision, or 0 if the server does not answer.
+/// Returns the store's revision, or 0 if the server does not answer.
 async fn newest_revision(connection: &Connection) -> i64 {
     let answer = connection.kv.clone().range(range_of("none")).await;
     answer.ok().and_then(|answer| answer.into_inner().header).map_or(0, |header| header.revision)

@@ -61,13 +61,13 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
     progress.lock().expect("no panic happens while the lock is held")
 }
 
-/// What the watchers have received.
+/// Tracks how many watchers have received each change.
 struct Progress {
     watchers: u64,
     /// The pending changes, by revision. A change is removed once all watchers have received it and its writer has been
     /// notified.
     changes: HashMap<i64, Change>,
-    /// Whether a watch has ended. Then no change reaches all watchers any more.
+    /// Whether one of the watches has ended. Once that has happened, no change can reach all watchers.
     has_ended: bool,
 }
 

@@ -7,18 +7,19 @@ use tonic::{Status, Streaming};
 use super::{Connection, Endpoint};
 use crate::Failure;
 
-/// The number of watches in an attack, and in each half of a benchmark row that ends in `-watched`.
+/// The number of watches that an attack opens. A benchmark row whose name ends in `-watched` opens twice as many: one
+/// set on a shared prefix, and one set with a separate prefix for each watch.
 pub const WATCHES: u64 = 10_000;
 pub const WATCHES_PER_CONNECTION: u64 = 100;
 
-/// The start and the end of the range of all keys with this prefix.
+/// Returns the start and the end of the range of all keys with this prefix.
 pub fn prefix(prefix: &str) -> (Bytes, Bytes) {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
     (Bytes::copy_from_slice(prefix.as_bytes()), end.into())
 }
 
-/// A watch of all keys with this prefix.
+/// Returns a watch of all keys with this prefix.
 pub fn create(watched: &str) -> WatchCreateRequest {
     let (key, range_end) = prefix(watched);
     WatchCreateRequest { key, range_end, ..Default::default() }
@@ -57,7 +58,8 @@ pub async fn open(
     Ok(streams)
 }
 
-/// Whether this first response confirms the watch. The server refuses a watch by setting both `created` and `canceled`.
+/// Returns whether the first response of a watch says that the watch was created. `created` alone is not enough,
+/// because the server refuses a watch by setting both `created` and `canceled`.
 pub fn is_created(first: &WatchResponse) -> bool {
     first.created && !first.canceled
 }

@@ -22,7 +22,8 @@ pub struct Benchmark<'a> {
 
 impl Benchmark<'_> {
     /// Runs all rounds and publishes the report. `setup` describes what is measured. `run_round` returns the readings
-    /// of each row for one competitor. Its second argument names the round in messages.
+    /// of each row for one competitor. The second argument of `run_round` is a label for the round, for use in
+    /// messages.
     pub async fn run(
         &self,
         setup: impl IntoIterator<Item = String>,
@@ -71,7 +72,7 @@ impl Benchmark<'_> {
     }
 }
 
-/// The first two lines of `--version`: the version and the build.
+/// Returns the first two lines of `--version`: the version and the build.
 fn version(competitor: &Competitor) -> Result<String, Failure> {
     let Competitor { name, binary } = competitor;
     let failed = |what: String| Failure::Run(format!("{name}: '{} --version' {what}", binary.display()));
@@ -85,7 +86,7 @@ fn version(competitor: &Competitor) -> Result<String, Failure> {
     }
 }
 
-/// The order in which the competitors run in this round, as indices. Each round starts one competitor later.
+/// Returns the order in which the competitors run in this round, as indices. Each round starts one competitor later.
 pub fn round_order(competitors: usize, round: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..competitors).collect();
     order.rotate_left(round % competitors);

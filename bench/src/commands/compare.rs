@@ -159,7 +159,8 @@ async fn run_load(
     let figures = explain(load::run(&plan).await, cluster)?;
     let after = driver_seconds(cluster).await;
     let busiest = before.iter().zip(after).map(|(before, after)| after - before).reduce(f64::max).unwrap_or(f64::NAN);
-    // The driver's time includes the warm-up, so it is scaled down to the share of the run that was measured.
+    // The driver's time includes the warm-up. Compute the fraction of the run that came after the warm-up, to scale
+    // that time down.
     let measured = figures.seconds / (figures.seconds + plan.warmup.as_secs_f64());
     let server = figures.server.expect("a cluster has processes");
     Ok(vec![
@@ -175,8 +176,8 @@ async fn run_load(
     ])
 }
 
-/// The total time that each member's driver thread has spent in its steps, including time in which it waited for a CPU.
-/// A competitor without this metric gives NaN.
+/// Returns the total time that each member's driver thread has spent in its steps, including time in which it waited
+/// for a CPU. A competitor without this metric gives NaN.
 async fn driver_seconds(cluster: &Cluster) -> Vec<f64> {
     let mut seconds = Vec::new();
     for endpoint in cluster.endpoints() {

@@ -43,8 +43,8 @@ enum Kind {
     Leases,
 }
 
-/// Each kind of object, with its name and a divisor. The number of keys divided by the divisor gives the number of
-/// objects of that kind.
+/// The kinds of objects to measure, each with a name and a divisor. For example, a divisor of 10 means a tenth as many
+/// objects as keys.
 const KINDS: [(Kind, &str, u64); 3] =
     [(Kind::Keys, "keys", 1), (Kind::Watches, "watches", 10), (Kind::Leases, "leases", 10)];
 

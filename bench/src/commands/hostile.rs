@@ -297,7 +297,7 @@ async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<L
     let mut called = None;
     for number in 0u64.. {
         sleep_until(due.into()).await;
-        // After a failure, the latency counts from the first attempt.
+        // If earlier calls have failed, measure the latency from the first of those attempts.
         let begun = *called.get_or_insert_with(Instant::now);
         let key = bytes::Bytes::from(format!("ordinary/{client}/{}", number % 100));
         let result = if number.is_multiple_of(2) {
@@ -354,7 +354,7 @@ fn forget_peak(pid: u32) {
     let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
 }
 
-/// The highest term of the members. Each election raises it.
+/// Returns the highest term of the members. Each election raises it.
 async fn term(cluster: &Cluster) -> Result<u64, Failure> {
     let mut term = 0;
     for endpoint in cluster.endpoints() {
@@ -366,8 +366,8 @@ async fn term(cluster: &Cluster) -> Result<u64, Failure> {
     Ok(term)
 }
 
-/// The number of driver steps that took too long, summed over all members. It is NaN for a competitor that lacks the
-/// metric.
+/// Returns the number of driver steps that took too long, summed over all members. It is NaN for a competitor that
+/// lacks the metric.
 async fn long_steps(cluster: &Cluster) -> f64 {
     let mut sum = 0.0;
     for endpoint in cluster.endpoints() {

@@ -21,8 +21,9 @@ use crate::{
 
 /// The `--snapshot-count` that is used when checkpoints are measured.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
-/// Before a member is killed, it gets extra puts until it has received a fixed total, so that all competitors restart
-/// with the same data. The total allows this many puts for each second that a load measurement lasts.
+/// The rate from which the total number of puts is computed: one put for each key, plus this many for each second that
+/// a load measurement lasts. Before a member is killed, it gets extra puts up to that total, so that all competitors
+/// restart with the same data.
 const LEVEL_PUTS_PER_SECOND: u64 = 30_000;
 /// The backend quota. It is high because etcd rejects writes once its data exceeds the quota.
 const QUOTA_BYTES: u64 = 32 << 30;
@@ -65,8 +66,8 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     report.publish(benchmark.out)
 }
 
-/// The number of puts that a member must have received before it is killed. Most competitors do fewer in the earlier
-/// measurements.
+/// Returns the number of puts that a member must have received before it is killed. Most competitors do fewer in the
+/// earlier measurements.
 fn level_puts(options: &LargeOptions) -> u64 {
     options.keys() + options.seconds * LEVEL_PUTS_PER_SECOND
 }
@@ -150,7 +151,7 @@ impl Round<'_> {
         }
     }
 
-    /// The resident memory now, and the highest so far divided by the size of the data.
+    /// Returns two readings: the current resident memory, and the peak resident memory divided by the size of the data.
     fn memory(&mut self) -> Result<[Reading; 2], Failure> {
         let memory = Memory::of(&self.cluster.pids())?;
         self.peak = self.peak.max(memory.resident_bytes_max);

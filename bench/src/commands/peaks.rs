@@ -1,6 +1,7 @@
 //! Measures the most memory that starts, transfers and tools need, relative to a member that runs with the same data.
 //!
-//! No member writes a checkpoint because of the size of its log, so each start finds the files that its row names.
+//! The members are configured so that a growing log never triggers a checkpoint. Each measured start therefore finds
+//! exactly the files that its row in the report describes.
 use std::{
     ffi::OsStr,
     fs,
@@ -28,7 +29,8 @@ use crate::{
 const SETTLE_TIME: Duration = Duration::from_secs(6);
 /// The keys are overwritten in this many slices, each followed by a compaction.
 const SLICES: u64 = 40;
-/// Bytes that are written while a member is down. The leader keeps fewer entries, so it must send a snapshot.
+/// The number of bytes to write while a member is down. This is more than the leader keeps of its log, so the leader
+/// must send that member a snapshot.
 const MISSED_BYTES: u64 = 32 << 20;
 const POLL: Duration = Duration::from_millis(2);
 
@@ -52,7 +54,7 @@ const ROWS: [&str; 13] = [
     "member with data that receives a snapshot (the alarm counts it)",
 ];
 
-/// The subcommand `large --peaks`.
+/// Runs the subcommand `large --peaks`.
 pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let LargeOptions { competitors, rounds, dir, out, data_mb, value_size, .. } = options;
     let setup = [
@@ -79,7 +81,7 @@ fn environment() -> Vec<(&'static str, String)> {
 struct Round<'a> {
     options: &'a LargeOptions,
     binary: &'a Path,
-    /// Names the round in messages.
+    /// The label of this round in progress messages.
     place: &'a str,
     cluster: Cluster,
     /// The anonymous memory of the running member, in bytes.
@@ -165,7 +167,8 @@ impl Round<'_> {
         removed.map_err(|error| Failure::Run(format!("cannot remove the backup: {error}")))
     }
 
-    /// Runs one of the binary's tools. Returns its peak in bytes, and its time.
+    /// Runs the binary as a tool, with `words` and `more` as its arguments. Returns its peak memory in bytes, and how
+    /// long it ran.
     async fn tool(&self, words: &str, more: &[impl AsRef<OsStr>]) -> Result<(u64, Duration), Failure> {
         let failed = |what: String| Failure::Run(format!("'{} {words}' {what}", self.binary.display()));
         let mut command = Command::new(self.binary);

@@ -89,7 +89,8 @@ async fn run_row(
     Ok(sums.iter().zip(used).map(|(sum, used)| sum.readings(used)).collect())
 }
 
-/// The order of the competitors in this turn. With up to three competitors, each one follows every other equally often.
+/// Returns the order in which the competitors run in this turn. With up to three competitors, each runs right after
+/// each of the others equally often.
 fn order(competitors: usize, turn: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..competitors).collect();
     if turn % 2 == 1 {
@@ -119,7 +120,8 @@ impl Sum {
         self.load_cpu_us += figures.load_cpu_us_per_op * figures.operations as f64;
     }
 
-    /// The readings for the report. `cpu` is the CPU time of the members, including the time between their turns.
+    /// Returns the readings for the report. `cpu` is the CPU time of the members, including the time between their
+    /// turns.
     fn readings(&self, cpu: Duration) -> Vec<Reading> {
         vec![
             (OPS, self.operations / self.seconds),

@@ -41,7 +41,7 @@ impl Answers {
         let (head, body) = request.into_parts();
         match head.uri.path() {
             "/etcdserverpb.Watch/Watch" => respond(self.quorum.watchers().add().map(move |message| {
-                let _ = &body; // This keeps the request alive as long as the stream.
+                let _ = &body; // Capture the request body, so that it is not dropped before the response stream ends.
                 message
             })),
             "/etcdserverpb.Lease/LeaseKeepAlive" => respond(stream::unfold(body, |mut body| async {

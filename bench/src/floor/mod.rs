@@ -30,7 +30,7 @@ pub const NAME: &str = "floor";
 /// that reads return.
 const VARIABLE: &str = "DETCD_BENCH_FLOOR";
 
-/// The environment that a member of the floor needs in addition to etcd's flags.
+/// Returns the environment that a member of the floor needs in addition to etcd's flags.
 pub fn environment(value_bytes: u32) -> Vec<(&'static str, String)> {
     vec![(VARIABLE, value_bytes.to_string())]
 }

@@ -34,7 +34,7 @@ enum Kind {
     Read,
     /// The peer answers when the data is durable.
     Write,
-    /// A message for a member outside the quorum, which does not answer it.
+    /// A message for a member outside the quorum. The receiver sends no answer.
     Notice,
 }
 
@@ -118,7 +118,8 @@ async fn connect(peers: &[String]) -> io::Result<Vec<TcpStream>> {
     Ok(streams)
 }
 
-/// Sends all waiting calls to the first `needed` peers and awaits their answers, one batch after another.
+/// Sends the waiting calls to all peers in batches. After each batch, it waits for the answers of the first `needed`
+/// peers.
 async fn ask(
     kind: Kind,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,

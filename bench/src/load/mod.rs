@@ -59,15 +59,16 @@ pub struct Plan {
     /// Connection `i` goes to endpoint `i % endpoints`.
     pub connections: u32,
     pub until: Until,
-    /// How long the clients run before the measurement begins.
+    /// The time for which the clients run before the measurement begins.
     pub warmup: Duration,
     pub data: Data,
-    /// Process ids of the servers, to measure their CPU time and memory.
+    /// The process ids of the servers, to measure their CPU time and memory.
     pub pids: Vec<u32>,
 }
 
-/// The default is one connection per client, up to 100, which is how etcd's own benchmark is usually run. There is at
-/// least one for each endpoint, so that even a single client calls the leader and all followers.
+/// Returns the default number of connections: one per client, up to 100, which is how etcd's own benchmark is usually
+/// run. There is at least one connection for each endpoint, so that even a single client calls the leader and all
+/// followers.
 pub fn default_connections(clients: u32, endpoints: usize) -> u32 {
     clients.min(100).max(endpoints as u32)
 }
@@ -86,7 +87,7 @@ pub struct Figures {
     pub p90_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
-    /// CPU time of the clients. If it is near `1e6 / operations_per_second`, the clients are the bottleneck.
+    /// The CPU time of the clients. If it is near `1e6 / operations_per_second`, the clients are the bottleneck.
     pub load_cpu_us_per_op: f64,
     /// The resource usage of the servers, summed over all processes in [`Plan::pids`].
     pub server: Option<ServerFigures>,
@@ -272,7 +273,7 @@ impl Job {
         Job { workload, session, until, start: Instant::now(), first: 0, next, over, tally: Mutex::new(tally) }
     }
 
-    /// The number of the next operation; `None` if there is none left.
+    /// Returns the number of the next operation; `None` if there is none left.
     fn take(&self) -> Option<u64> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let over = match self.until {

@@ -13,7 +13,7 @@ use crate::Failure;
 const SYNC_BYTES: usize = 4096;
 const SYNCS: usize = 200;
 
-/// One line with the cores, CPU, kernel, file system and the time of an fdatasync in `dir`.
+/// Returns one line with the cores, CPU, kernel, file system and the time of an fdatasync in `dir`.
 pub fn describe(dir: &Path) -> Result<String, Failure> {
     let cores = std::thread::available_parallelism().map_or(0, |cores| cores.get());
     let cpu = fs::read_to_string("/proc/cpuinfo").ok().and_then(|text| parse_cpu_model(&text).map(String::from));
@@ -29,7 +29,7 @@ pub fn describe(dir: &Path) -> Result<String, Failure> {
     ))
 }
 
-/// The type of `dir`'s file system. Fails if it is in memory, because an fsync there costs nothing.
+/// Returns the type of `dir`'s file system. Fails if it is in memory, because an fsync there costs nothing.
 fn filesystem(dir: &Path) -> Result<String, Failure> {
     let failed = |what: String| {
         Failure::Run(format!("cannot tell the file system of {}: {what}; give another --dir", dir.display()))

@@ -1,7 +1,7 @@
 //! System calls that the standard library lacks. All unsafe code of this crate is here.
 use std::{fs::File, io, mem::MaybeUninit, os::fd::AsRawFd, path::Path, time::Duration};
 
-/// The unit of the CPU times in `/proc/PID/stat`.
+/// Returns the unit of the CPU times in `/proc/PID/stat`.
 pub fn clock_ticks_per_second() -> u64 {
     // SAFETY: the call takes no pointers.
     let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
@@ -9,7 +9,7 @@ pub fn clock_ticks_per_second() -> u64 {
     ticks as u64
 }
 
-/// User and system CPU time of all children that have ended and were waited for.
+/// Returns user and system CPU time of all children that have ended and were waited for.
 pub fn cpu_of_children() -> Duration {
     let mut usage = MaybeUninit::<libc::rusage>::uninit();
     // SAFETY: the kernel fills in the structure, and the call cannot fail with these arguments.

@@ -14,12 +14,12 @@ impl CpuTime {
         Ok(CpuTime::from_ticks(ticks))
     }
 
-    /// The time in which this machine's cores were busy, including time that the hypervisor took.
+    /// Returns the time in which this machine's cores were busy, including time that the hypervisor took.
     pub fn of_machine() -> Result<CpuTime, Failure> {
         Ok(CpuTime::from_ticks(read_machine_ticks()?.busy))
     }
 
-    /// The time that the hypervisor took from this machine's cores.
+    /// Returns the time that the hypervisor took from this machine's cores.
     pub fn stolen() -> Result<CpuTime, Failure> {
         Ok(CpuTime::from_ticks(read_machine_ticks()?.stolen))
     }
@@ -137,8 +137,8 @@ fn read_machine_ticks() -> Result<MachineTicks, Failure> {
     parse_machine_ticks(&text).ok_or_else(|| Failure::Run(format!("cannot understand {path}")))
 }
 
-/// The first line of `/proc/stat` is `cpu user nice system idle iowait irq softirq steal ...`. The later fields are
-/// included in `user`.
+/// Parses the first line of `/proc/stat`, which is `cpu user nice system idle iowait irq softirq steal ...`. The fields
+/// after `steal` are ignored, because `user` already includes them.
 fn parse_machine_ticks(stat: &str) -> Option<MachineTicks> {
     let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
     let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;

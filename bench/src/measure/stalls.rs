@@ -66,14 +66,14 @@ impl Stalls {
         self.0.iter().map(|sample| sample.sync.end - sample.sync.start).max().unwrap_or_default()
     }
 
-    /// How long the probe waited for the disk within this interval.
+    /// Returns the time that the probe spent waiting for the disk within this interval.
     pub fn syncing(&self, time: &Range<Instant>) -> Duration {
         let overlap = |Sample { sync, .. }: &Sample| sync.end.min(time.end) - sync.start.max(time.start);
         self.0.iter().map(overlap).sum()
     }
 
-    /// The CPU time that the hypervisor took from all cores together, from the last sample before this interval to the
-    /// first sample after it.
+    /// Returns the CPU time that the hypervisor took from all cores together, from the last sample before this interval
+    /// to the first sample after it.
     pub fn stolen(&self, time: &Range<Instant>) -> Duration {
         let before = |moment| self.0.partition_point(|sample| sample.sync.end < moment);
         self.0.iter().take(before(time.end) + 1).skip(before(time.start)).map(|sample| sample.stolen).sum()

@@ -38,7 +38,7 @@ impl Latencies {
         self.0.len()
     }
 
-    /// The latency that `percent` of the calls did not exceed, or 0 without any calls.
+    /// Returns the latency that `percent` of the calls did not exceed, or 0 without any calls.
     pub fn percentile_ms(&self, percent: f64) -> f64 {
         self.0.value_at_percentile(percent) as f64 / 1e6
     }

@@ -69,7 +69,7 @@ fn send(requests: &UnboundedSender<LeaseKeepAliveRequest>, lease: i64) -> Result
 }
 
 pub async fn call(connection: &Connection, streams: &Streams) -> Result<(), Status> {
-    // If no stream is free, one has failed and was not given back, so a new one is opened.
+    // Open a new stream if none is free. That happens only after a stream has failed and was dropped.
     let mut stream = match streams.take() {
         Some(stream) => stream,
         None => Stream::open(connection).await?,

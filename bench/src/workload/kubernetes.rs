@@ -42,7 +42,7 @@ pub async fn create(connection: &mut Connection, session: &Session, pod: u64) ->
     write_pod(connection, session, pod, pod).await
 }
 
-/// The size of this key's value in any workload, given that ordinary values have `value_bytes` bytes.
+/// Returns the size of this key's value in any workload, given that ordinary values have `value_bytes` bytes.
 pub fn value_bytes_of(key: &[u8], value_bytes: usize) -> usize {
     if key.starts_with(PODS.as_bytes()) { value_bytes * POD_SIZE } else { value_bytes }
 }

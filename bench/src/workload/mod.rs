@@ -73,8 +73,8 @@ impl Workload {
         }
     }
 
-    /// The workload that writes the data which this one needs, if any. It must make [`Data::keys`] calls before the
-    /// run.
+    /// Returns the workload that writes the data which this workload needs, if there is one. Before the run, that
+    /// workload must make [`Data::keys`] calls.
     pub fn preparation(self) -> Option<Workload> {
         match self {
             Workload::Get | Workload::SerializableGet | Workload::Range | Workload::Mixed => Some(Workload::Put),
@@ -86,7 +86,7 @@ impl Workload {
         }
     }
 
-    /// The number of clients that make calls.
+    /// Returns the number of clients that make calls.
     pub fn callers(self, clients: u32) -> u32 {
         if self == Workload::WatchFanOut { FAN_OUT_WRITERS } else { clients }
     }
@@ -197,7 +197,7 @@ impl Data {
         self.noise.slice(start..start + self.value_bytes)
     }
 
-    /// The range of all keys; its end is exclusive.
+    /// Returns the range of all keys; its end is exclusive.
     pub fn key_range(&self) -> (Bytes, Bytes) {
         // The smallest key after the last one is that key with a zero byte appended.
         let end = [&Data::nth_key(self.keys - 1)[..], &[0]].concat();

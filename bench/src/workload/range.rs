@@ -1,4 +1,4 @@
-//! Reads a page of a long list: the first keys from some key on.
+//! Reads one page of a long list: a limited number of keys, starting at a given key.
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::RangeRequest;
 use tonic::Status;

@@ -64,7 +64,7 @@ fn request(key: Bytes, value: Bytes, mod_revision: i64) -> TxnRequest {
     TxnRequest { compare: vec![is_unchanged], success, failure }
 }
 
-/// The revision at which the key was last modified, according to the response.
+/// Returns the revision at which the key was last modified, according to the response.
 fn seen(response: &TxnResponse) -> Result<i64, Status> {
     let answer = response.responses.first().and_then(|answer| answer.response.as_ref());
     match (answer, &response.header) {

@@ -14,7 +14,8 @@ use crate::{flags::Flags, host};
 /// The limit on open files to assume. Its value hardly matters, because this command accepts no connections.
 const FILES_MAX: u64 = 1_024;
 
-/// Fails if the check cannot even begin.
+/// Runs the check and prints its findings. A problem that the check finds gives a failing exit code. An `Err` means
+/// that the check could not be run or printed.
 pub fn run(flags: Flags) -> Result<ExitCode, String> {
     let tls = Tls::load(&flags.tls)?;
     let no_runtime = |error| format!("cannot start the runtime: {error}; check the limits on threads and files");
@@ -40,7 +41,7 @@ fn line(finding: &Finding) -> String {
     }
 }
 
-/// The machine's memory, or less if a cgroup limits this process.
+/// Returns the machine's memory, or less if a cgroup limits this process.
 fn memory_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let kibibytes = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;

@@ -14,12 +14,12 @@ use crate::flags::{
     bootstrap::{Bootstrap, own_entry, set_members},
 };
 
-/// How long a member that already has data waits for DNS answers. The wait is limited because the name servers may
+/// The timeout for DNS answers when a member already has data. The wait is limited because the name servers may
 /// themselves depend on this cluster.
 const DNS_TIME_WITH_DATA: Duration = Duration::from_secs(3);
 
-/// Finds the initial members, and puts them into the configuration. A member with data continues if that fails, because
-/// it needs them only if its log has no members yet, or for a repair.
+/// Finds the initial members, and puts them into the configuration. If they cannot be found, a member that already has
+/// data starts anyway. It needs the list only for a repair, or if its log names no members yet.
 pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> Result<(), String> {
     let Flags { config, tls, .. } = flags;
     let found = match replace(&mut flags.bootstrap, Bootstrap::Listed) {
@@ -52,8 +52,8 @@ pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> R
     }
 }
 
-/// Finds the members in SRV records, and returns them in the form of `--initial-cluster`. The records have no names, so
-/// the other members are numbered until they publish theirs.
+/// Finds the members in SRV records, and returns them in the form of `--initial-cluster`. SRV records do not contain
+/// member names, so each other member gets a number as its name until it publishes its real name.
 async fn by_dns(config: &Config, net: &dyn Net, domain: &str, suffix: &str) -> Result<String, String> {
     let services =
         dns::services("etcd-server", suffix, domain, true).await.map_err(|text| format!("{text}; {}", dns::ADVICE))?;

@@ -1,8 +1,9 @@
 //! Finds the data of a container that ran the image of detcd 0.2.
 //!
-//! That image ran in `/`, and this one runs in the working directory of etcd's image. A member whose relative paths
-//! lead to data below `/` goes on there, because it would otherwise serve an empty store. So does a new member whose
-//! only volume is there, because its data would otherwise be lost with the container.
+//! That image had `/` as its working directory, whereas the current image has the same working directory as etcd's. If
+//! a member's relative paths lead to existing data when resolved from `/`, the member keeps running in `/`, because it
+//! would otherwise serve an empty store. A new member also runs in `/` if only that puts its data on a volume, because
+//! the data would otherwise be lost with the container.
 use std::{
     env, fs, io,
     os::unix::fs::MetadataExt,
@@ -40,8 +41,8 @@ pub fn choose(parse: impl Fn() -> Result<Request, String>) -> Result<Request, St
     Ok(request)
 }
 
-/// Decides whether the member runs in the former working directory, and changes to it if so. `has_files_there` says
-/// that the flags could only be read there, because of the files that they name.
+/// Decides whether the member runs in the former working directory, and changes to it if so. `has_files_there` is true
+/// if the flags name files that could be read only from the former directory.
 fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<(), String> {
     let mut is_former = has_files_there;
     if let Some(data) = relative_data(&flags.config) {
@@ -74,19 +75,20 @@ fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<()
     Ok(())
 }
 
-/// The directory `member` in the data directory, or the WAL directory, whichever is the first with a relative path.
-/// `None` if both are absolute, so that the working directory does not matter.
+/// Returns the directory `member` in the data directory, or the WAL directory, whichever is the first with a relative
+/// path. Returns `None` if both are absolute, so that the working directory does not matter.
 fn relative_data(config: &Config) -> Option<PathBuf> {
     [config.data_dir.join("member"), config.wal_dir()].into_iter().find(|path| path.is_relative())
 }
 
-/// Whether the path, which need not exist yet, is on another file system than the container's own.
+/// Returns whether the path, which need not exist yet, is on another file system than the container's own.
 fn is_on_volume(path: &Path) -> bool {
     let device = |path: &Path| path.ancestors().find_map(|dir| fs::metadata(dir).ok()).map(|found| found.dev());
     device(path) != device(Path::new(FORMER))
 }
 
-/// A path that may not be looked at counts as existing. The start then fails on it, and says why.
+/// Returns whether the path exists. "Permission denied" counts as yes, so that the member later fails on that path and
+/// reports the reason.
 fn exists(path: &Path) -> bool {
     path.try_exists().unwrap_or_else(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }

@@ -39,8 +39,8 @@ use self::{
 const FILES_MAX_FALLBACK: u64 = 1_024;
 /// The files that the runtime of a thread for connections keeps open.
 const FILES_OF_THREAD: u64 = 4;
-/// There is at most one connection thread for every this many files that the process may open, so that the threads
-/// themselves use only a small share of the limit.
+/// The number of connection threads is capped at the open-file limit divided by this number, so that the threads' own
+/// files use only a small share of that limit.
 const FILES_SERVED_BY_THREAD_MIN: u64 = 128;
 const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
@@ -160,8 +160,8 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64)
     let signal = match &reason {
         ExitReason::Stopped => stopped.await.unwrap_or(libc::SIGTERM),
         ExitReason::Repair => {
-            // The next process would not learn of a signal that this one has caught. So restore the default action for
-            // later signals, and give earlier ones a moment to be noticed.
+            // The process is about to restart itself, and a stop signal that is caught now would be lost. So restore
+            // the default action for later signals, and wait a moment for a signal that was already caught.
             [libc::SIGTERM, libc::SIGINT].into_iter().for_each(restore_default);
             match tokio::time::timeout(SIGNAL_TIME, stopped).await {
                 Ok(Ok(signal)) => return Ok((ExitReason::Stopped, signal)),
@@ -176,7 +176,7 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64)
 
 /// Replaces this process by a new one with the same id and arguments (see `execve(2)`). Returns only if that fails.
 fn start_again() -> String {
-    // If an upgrade has replaced the file, only `/proc/self/exe` still leads to the running program.
+    // If an upgrade has replaced the executable file, the running program can be reached only through `/proc/self/exe`.
     let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let mut line = std::env::args_os();
     memory::restore_huge_pages();
@@ -251,7 +251,7 @@ fn restore_default(signal: i32) {
     unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
-/// The output of `--version`. Tools parse the first line; etcd prints the other three, too.
+/// Returns the output of `--version`. Tools parse the first line; etcd prints the other three, too.
 fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: detcd-{}\nGo Version: none, this is Rust\nGo OS/Arch: {}/{}\n",

@@ -17,7 +17,7 @@ use std::{
 
 use detcd_node::runtime::host::Memory;
 
-/// The process's resident memory and its limit. `None` if there is no limit.
+/// Returns the process's resident memory and its limit. Returns `None` if there is no limit.
 pub fn memory() -> Option<Memory> {
     let statm = fs::read_to_string("/proc/self/statm").ok()?;
     // SAFETY: the call only reads a constant of the system.
@@ -27,7 +27,7 @@ pub fn memory() -> Option<Memory> {
     Some(Memory { used, max, limit: limit.display().to_string() })
 }
 
-/// The smallest limit in bytes, and its file. `root` has the directories `proc` and `sys`.
+/// Returns the smallest limit in bytes, and its file. `root` has the directories `proc` and `sys`.
 fn smallest_limit(root: &Path) -> Option<(u64, PathBuf)> {
     let read = |name: &str| fs::read_to_string(root.join("proc/self").join(name)).ok();
     let (groups, mounts) = (read("cgroup")?, read("mountinfo")?);
@@ -96,7 +96,7 @@ mod tests {
         36 34 0:31 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n\
         37 34 0:32 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw";
 
-    /// A directory in place of the root, with these files.
+    /// A temporary directory that stands in for the root of the file system.
     struct System(tempfile::TempDir);
 
     impl System {

@@ -65,7 +65,7 @@ pub struct LimitedAcceptor {
 }
 
 impl LimitedAcceptor {
-    /// Whether the next connection must wait until another one is closed.
+    /// Returns whether the next connection must wait until another one is closed.
     pub fn is_full(&self) -> bool {
         self.own.available_permits() + self.shared.free.available_permits() == 0
     }
@@ -102,7 +102,7 @@ impl LimitedAcceptor {
     }
 }
 
-/// The room for one connection.
+/// The permit to keep one connection open.
 pub struct Permit {
     _held: OwnedSemaphorePermit,
     /// Whether more than half of the shared permits were taken when the connection was accepted.
@@ -117,8 +117,8 @@ impl Permit {
     }
 }
 
-/// A stream together with its permit. It only has to be a pointer to the stream, because tokio reads and writes through
-/// any pinned pointer.
+/// A stream together with its permit. It needs no read or write methods of its own: it dereferences to the stream, and
+/// tokio reads and writes through any pinned pointer.
 struct LimitedStream {
     io: Io,
     _permit: Permit,

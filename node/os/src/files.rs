@@ -34,11 +34,12 @@ use crate::memory;
 
 /// A write of at least this many bytes is taken to belong to a large file: see [`write_behind`].
 const WRITE_BEHIND_BYTES_MIN: usize = 128 << 10;
-/// Bytes of a large file that may wait to be written by the kernel. The WAL's next fsync may have to wait for them.
+/// The most bytes of a large file that may stay unwritten in the page cache. The WAL's next fsync may have to wait for
+/// them.
 const WRITE_BEHIND_BYTES_MAX: u64 = 1 << 20;
-/// Bytes of zeros that are written ahead of the WAL: see [`OpenFile::zeros_after`].
+/// The number of bytes of zeros that are written ahead of the WAL: see [`OpenFile::zeros_after`].
 const ZEROS_BYTES: u64 = 256 << 10;
-/// Interval between two attempts to write to a full disk.
+/// The interval between two attempts to write to a full disk.
 const ROOM_INTERVAL: Duration = Duration::from_millis(500);
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -162,7 +163,7 @@ impl Disk for Files {
     }
 }
 
-/// The bytes that a process without privileges may still write (see `statvfs(3)`).
+/// Returns the bytes that a process without privileges may still write (see `statvfs(3)`).
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let path = CString::new(dir.as_os_str().as_bytes())?;
     let mut stats = MaybeUninit::<libc::statvfs>::zeroed();
@@ -228,8 +229,8 @@ pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     if range.is_empty() { Ok(()) } else { sync_range(file, range.start, range.end - range.start, and_wait) }
 }
 
-/// The range that must be written after a write of `len` bytes at `offset`. The file is written from its beginning and
-/// without gaps, and everything before the range was waited for by earlier calls.
+/// Returns the range of the file whose writeback to wait for, after a write of `len` bytes at `offset`. The file is
+/// written from its beginning and without gaps, so earlier calls have already waited for everything before this range.
 fn range_to_wait_for(offset: u64, len: u64) -> Range<u64> {
     offset.saturating_sub(WRITE_BEHIND_BYTES_MAX)..(offset + len).saturating_sub(WRITE_BEHIND_BYTES_MAX)
 }
@@ -263,7 +264,7 @@ struct OpenFile {
     log: mpsc::Sender<Job>,
     /// The length up to which space was reserved.
     reserved: Arc<AtomicU64>,
-    /// Nothing was ever written from this offset on.
+    /// The offset from which on the file has never been written.
     written: AtomicU64,
     is_stopping: Arc<AtomicBool>,
 }

@@ -3,8 +3,8 @@
 //! Returning a few hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it. That is
 //! often the thread that runs the node, so every request would wait. jemalloc has background threads for this.
 //!
-//! Memory that was freed and not returned yet counts towards a limit. So it must be used again before the process asks
-//! for more, whichever thread has freed it.
+//! Freed memory that has not been returned yet still counts towards a memory limit. So the process must reuse it before
+//! it asks for more, no matter which thread freed it.
 //!
 //! A member that loads a lot of data spends most of its start in page faults, so it uses transparent huge pages until
 //! it serves. At other times it does not, because they would round up its memory, and a fault could wait until the
@@ -64,8 +64,8 @@ pub fn share_main_arena() {
     unsafe { mallctl(c"thread.arena".as_ptr(), null_mut(), null_mut(), new, size_of::<c_uint>()) };
 }
 
-/// To be called before the member reads a file of this size. A large file turns huge pages on, unless the member
-/// already serves.
+/// Turns huge pages on if the member is about to read a large file and does not serve clients yet. Call this before the
+/// read, with the size of the file.
 pub fn expect_file(bytes: u64) {
     let serves = SERVES.lock();
     if bytes >= LARGE_FILE_BYTES && !*serves {

@@ -22,7 +22,7 @@ const PROBE_SECONDS: libc::c_int = TCP_PROBE_SECONDS as libc::c_int;
 /// because thousands of clients may connect at once after a restart. The kernel caps it at `net.core.somaxconn`.
 const WAITING_MAX: u32 = 65_535;
 
-/// The addresses of `host:port`. The host may have a zone of IPv6, as in `[fe80::1%eth0]:2380`.
+/// Returns the addresses of `host:port`. The host may have a zone of IPv6, as in `[fe80::1%eth0]:2380`.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     match with_zone(address) {
         Some((ip, zone, port)) => Ok(vec![SocketAddrV6::new(ip, port, 0, interface(zone)?).into()]),
@@ -49,7 +49,7 @@ fn interface(zone: &str) -> io::Result<u32> {
     }
 }
 
-/// Connects to the first address of `host:port` that answers.
+/// Resolves `host:port`, and connects to the first of its addresses that answers.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_to_any(&resolve(address).await?).await
 }
@@ -142,7 +142,8 @@ impl AsyncWrite for Movable {
         self.here()?.poll_write(cx, bytes)
     }
 
-    /// A socket has nothing to flush. This must not register it, because TLS calls it before the connection moves.
+    /// Does nothing, because a socket has nothing to flush. In particular it must not register the socket with a
+    /// runtime, because TLS flushes before the connection moves to its thread.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -192,7 +193,7 @@ mod tests {
         assert!(error.contains("no interface \"missing0\""), "{error}");
     }
 
-    /// An address that does not answer, because its listener has no room for another connection.
+    /// Returns an address that does not answer, because its listener has no room for another connection.
     async fn silent_address() -> (SocketAddr, TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -47,7 +47,7 @@ impl SystemThreads {
         Ok(SystemThreads { connections, next: AtomicUsize::new(0), previewing: Arc::default() })
     }
 
-    /// Whether any of these threads serve connections.
+    /// Returns whether any of these threads serve connections.
     pub fn serve_connections(&self) -> bool {
         !self.connections.is_empty()
     }

@@ -84,8 +84,8 @@ pub fn duplicates(txn: &Txn) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// A quick test that proves that no key is written twice: it is true if the transaction deletes nothing and the keys of
-/// its puts all have different hashes. For a large transaction this is much faster than [`Duplicates`].
+/// Checks quickly that no key is written twice. Returns true if the transaction deletes nothing and the keys of its
+/// puts all have different hashes. For a large transaction this is much faster than [`Duplicates`].
 fn only_puts_other_keys(txn: &Txn) -> bool {
     fn collect(txn: &Txn, hashes: &mut Vec<u64>) -> Option<()> {
         for op in txn.success.iter().chain(&txn.failure) {
@@ -163,7 +163,7 @@ fn merge<'a>(all: &mut BTreeSet<&'a [u8]>, mut more: BTreeSet<&'a [u8]>) {
 /// Finds keys that are written twice. A client may nest transactions deeply, so each branch is visited only once.
 #[derive(Default)]
 struct Duplicates {
-    /// Number of operations visited, for the test.
+    /// The number of operations visited, for the test.
     visited: usize,
 }
 

@@ -8,8 +8,8 @@ use futures::future::{Either, select};
 use super::Api;
 use crate::runtime::host::Clock;
 
-/// A call that has waited less than this so far gets no timer for its deadline. Most calls are that fast, and a timer
-/// would only add to their cost.
+/// If a call has taken less than this so far, its next step runs without a timer for the deadline. Most calls are that
+/// fast, and a timer would only add to their cost.
 pub const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
 pub struct Deadline<'a> {
@@ -19,7 +19,7 @@ pub struct Deadline<'a> {
 }
 
 impl Api {
-    /// The deadline for a call that begins now.
+    /// Returns the deadline for a call that begins now.
     pub(super) fn deadline(&self) -> Deadline<'_> {
         self.deadline_since(self.host.clock.now())
     }
@@ -35,7 +35,7 @@ impl Deadline<'_> {
         (self.began + self.timeout).saturating_sub(self.clock.now())
     }
 
-    /// Runs a step, and fails with `late` if the call's time runs out first.
+    /// Runs one step of a call. Returns the error `late` if the call's deadline passes first.
     pub async fn limit<T>(
         &self,
         step: Pin<&mut impl Future<Output = Result<T, RequestError>>>,

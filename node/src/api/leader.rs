@@ -6,9 +6,9 @@ use detcd_core::{error::RequestError, types::MemberId};
 use super::{Api, deadline::Deadline};
 use crate::peers::Leader;
 
-/// Interval between two attempts to find a leader.
+/// The interval between two attempts to find a leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// Interval between two checks whether the leader that was asked still leads.
+/// The interval between two checks whether the leader that was asked still leads.
 const CHECK: Duration = Duration::from_millis(500);
 
 impl Api {

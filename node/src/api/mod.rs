@@ -57,7 +57,7 @@ type Applied = Result<(ResponseHeader, Response), RequestError>;
 
 /// The metadata key with which a client can tag a request. The node's events about the request carry the tag.
 pub const TRACE_KEY: &str = "detcd-trace";
-/// Interval between two checks whether there is a leader, after the start.
+/// The interval between two checks whether there is a leader, after the start.
 const FIRST_LEADER_CHECK: Duration = Duration::from_millis(20);
 
 /// The state that all services share.
@@ -92,7 +92,7 @@ pub struct Api {
     pub unsent: Unsent,
     /// The memory for long JSON answers that are not sent yet.
     pub unsent_json: Unsent,
-    /// Reads the data that arrives on this connection after its call has been answered.
+    /// The reader for request data that a client still sends on this connection after the call has been answered.
     pub late_data: Arc<LateData>,
     /// The WebSocket that this connection was upgraded to, if any.
     pub websocket: Arc<Accepted>,
@@ -103,7 +103,7 @@ pub struct Api {
     pub leader_lost: Arc<Notify>,
     /// Connections to the leader, for requests about leases.
     pub lease_client: Arc<LeaseClient>,
-    /// The signal that the member is about to stop. It is set for client connections.
+    /// The signal that the member is about to stop. It is `Some` only in the `Api` of a client connection.
     pub shutdown: Option<ShutdownSignal>,
 }
 
@@ -175,7 +175,7 @@ impl Api {
         }
     }
 
-    /// The header for an answer that was read at this revision.
+    /// Returns the header for an answer that was read at this revision.
     fn header_at(&self, revision: Revision) -> ResponseHeader {
         self.header(revision, self.overview.status().term)
     }
@@ -194,7 +194,7 @@ impl Api {
         trace: TraceId,
     ) -> Applied {
         // If time runs out before the command is proposed, return an error that tells the client that nothing was
-        // written. A timeout would leave that open.
+        // written. After a timeout error the client could not know that.
         let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
         deadline.limit(pin!(self.check_space(&admitted)), RequestError::NoSpace).await?;
         let answer =
@@ -202,7 +202,7 @@ impl Api {
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 
-    /// A header with the current revision and term, for an answer that does not depend on the store.
+    /// Returns a header with the current revision and term, for an answer that does not depend on the store.
     fn present_header(&self) -> ResponseHeader {
         let replica::Status { revision, term, .. } = self.overview.status();
         self.header(revision, term)

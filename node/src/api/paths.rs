@@ -3,22 +3,22 @@
 use super::web::pages;
 use crate::{api, peers};
 
-/// The paths of the JSON gateway behind `/v3/`, each with the method that it calls.
+/// Returns the paths of the JSON gateway behind `/v3/`, each with the method that it calls.
 pub fn gateway() -> &'static [(&'static str, &'static str)] {
     api::web::gateway::ROUTES
 }
 
-/// The pages on the ports for clients and for metrics.
+/// Returns the pages on the ports for clients and for metrics.
 pub fn pages() -> Vec<&'static str> {
     pages::paths().collect()
 }
 
-/// The profiles on the port for clients.
+/// Returns the profiles on the port for clients.
 pub fn profiles() -> &'static [&'static str] {
     &api::web::profiles::PATHS
 }
 
-/// The paths on the peer port. A path that ends with a slash is followed by a member id.
+/// Returns the paths on the peer port. A path that ends with a slash is followed by a member id.
 pub fn of_peers() -> Vec<&'static str> {
     peers::routes::paths().collect()
 }

@@ -8,13 +8,13 @@ use detcd_core::{
 use super::Api;
 use crate::gate::Admitted;
 
-/// Size of an empty database in bytes. Clients divide by the size, so it must not be 0.
+/// The size of an empty database in bytes. Clients divide by the size, so it must not be 0.
 const EMPTY_BYTES: u64 = 20_480;
 /// The bytes that a version of a key costs in addition to its key and value.
 const PUT_COST_BYTES: usize = 256;
 
 impl Api {
-    /// The size of the database as clients and the quota see it, in bytes.
+    /// Returns the size of the database as clients and the quota see it, in bytes.
     pub(super) fn database_size(&self) -> u64 {
         EMPTY_BYTES + self.overview.status().bytes
     }
@@ -38,7 +38,8 @@ impl Api {
     }
 }
 
-/// What a command adds to the size of the store, in bytes, as etcd estimates it (`Cost` in `server/storage/quota.go`).
+/// Returns the number of bytes that a command adds to the store, as etcd estimates it (`Cost` in
+/// `server/storage/quota.go`).
 fn cost_of(command: &Command) -> u64 {
     match command {
         Command::Put(put) => cost_of_put(put),

@@ -28,9 +28,11 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The WAL directory. `None` means `member/wal` in the data directory.
     pub wal_dir: Option<PathBuf>,
-    /// Whether to remove all other members from the cluster at the start, because most of them are lost.
+    /// Whether to remove all other members from the cluster at startup. This recovers a cluster that has lost most of
+    /// its members.
     pub force_new_cluster: bool,
-    /// Whether to start from a restored copy of a running member's `db`, which lacks that member's last writes.
+    /// Whether to accept a restored `db` that was copied while its member was running. Such a copy lacks that member's
+    /// last writes.
     pub accept_old_copy: bool,
     /// URLs to listen on, in the form that [`Net`](crate::runtime::host::Net) takes.
     pub listen_client_urls: Vec<String>,
@@ -66,7 +68,7 @@ pub struct Config {
     pub watch_progress_ms: u64,
     /// The size of the data, in bytes, at which writes that add data start to fail. `None` means no limit.
     pub quota_bytes: Option<u64>,
-    /// How much history remains after automatic compactions. `None` turns them off.
+    /// The amount of history that automatic compactions keep. `None` turns them off.
     pub retention: Option<Retention>,
     pub corruption_checks: CorruptionChecks,
     /// Whether a member whose data is damaged or differs is repaired without an operator, see `repair.rs`.
@@ -104,18 +106,18 @@ pub struct Feature {
 pub struct CorruptionChecks {
     /// Whether the member checks its data before it serves clients.
     pub at_start: bool,
-    /// Time between two checks of the current data by the leader.
+    /// The time between two checks of the current data by the leader.
     pub interval: Option<Duration>,
-    /// Time between two checks of the last compactions by the leader.
+    /// The time between two checks of the last compactions by the leader.
     pub compactions_interval: Option<Duration>,
 }
 
 /// The settings for HTTP/2 pings on silent client connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeepAlive {
-    /// How long a connection must be silent before it is pinged.
+    /// The time for which a connection must be silent before it is pinged.
     pub interval: Duration,
-    /// How long the client may take to answer the ping.
+    /// The time within which the client must answer the ping.
     pub timeout: Duration,
 }
 
@@ -126,8 +128,8 @@ impl KeepAlive {
     };
 }
 
-/// What clients may do over plain HTTP. The lists keep web sites from using a member through their visitors' browsers.
-/// `*` allows everything, as does an empty list.
+/// The access rules for plain HTTP. The lists of hosts and origins keep web sites from using a member through their
+/// visitors' browsers. `*` allows everything, as does an empty list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebAccess {
     /// Whether the JSON gateway is on, which offers the whole API.
@@ -144,12 +146,12 @@ impl Default for WebAccess {
     }
 }
 
-/// How users log in, once an operator has enabled authentication.
+/// The settings for user log-ins, which apply once an operator has enabled authentication.
 #[derive(Debug, Clone)]
 pub struct AuthConfig {
     pub tokens: Tokens,
     pub bcrypt_cost: u32,
-    /// Whether the common name of a client's certificate is its user.
+    /// Whether the common name in a client's certificate is taken as the client's user name.
     pub trusts_certificates: bool,
 }
 
@@ -173,14 +175,14 @@ pub enum Tokens {
 
 /// Signs and verifies JSON Web Tokens.
 pub trait JwtKey: Debug + Send + Sync {
-    /// The name of the algorithm, such as `RS256`.
+    /// Returns the name of the algorithm, such as `RS256`.
     fn algorithm(&self) -> &'static str;
     /// Signs a message. Returns `None` if this key can only verify.
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
 }
 
-/// How much history to keep.
+/// The amount of history to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
     /// Keep the history that is younger than this.
@@ -204,7 +206,7 @@ pub struct InitialMember {
 }
 
 impl Config {
-    /// A cluster of one node, called `name`, on etcd's default ports.
+    /// Creates the configuration of a single-node cluster on etcd's default ports. The node is called `name`.
     pub fn new(name: &str, data_dir: impl Into<PathBuf>) -> Config {
         let (client_url, peer_url) = ("http://localhost:2379".to_owned(), "http://localhost:2380".to_owned());
         Config {
@@ -250,15 +252,15 @@ impl Config {
         }
     }
 
-    /// The time within which a peer's machine must accept a connection. It does not include the TLS handshake, which
-    /// has a separate timeout, so the `Host` applies it. A request for a peer's list of members must be answered
+    /// Returns the time within which a peer's machine must accept a connection. It does not include the TLS handshake,
+    /// which has a separate timeout, so the `Host` applies it. A request for a peer's list of members must be answered
     /// completely within this time.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
     }
 
-    /// The largest request that this member accepts from its clients, in bytes. The limit for requests from peers does
-    /// not depend on any flag.
+    /// Returns the largest request that this member accepts from its clients, in bytes. The limit for requests from
+    /// peers does not depend on any flag.
     pub fn request_bytes_accepted(&self) -> usize {
         self.request_bytes_max.min(limits::CHOSEN_REQUEST_BYTES_MAX)
     }
@@ -271,7 +273,7 @@ impl Config {
         self.data_dir.join("member/snap")
     }
 
-    /// The members of `initial_cluster` with their ids.
+    /// Returns the members of `initial_cluster` with their ids.
     pub fn initial_members(&self) -> Vec<Member> {
         let member = |listed: &InitialMember| {
             Member::initial(&listed.name, listed.peer_urls.clone(), &self.initial_cluster_token)

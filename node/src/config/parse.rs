@@ -26,7 +26,8 @@ fn is_address(text: &str) -> bool {
     is_host && port.parse::<u16>().is_ok()
 }
 
-/// The `host:port` of a URL as sockets take it. A URL has `%25` in place of the `%` before a zone of IPv6 (RFC 6874).
+/// Returns the `host:port` of a URL as sockets take it. A URL has `%25` in place of the `%` before a zone of IPv6 (RFC
+/// 6874).
 pub fn unescape_zone(address: &str) -> Cow<'_, str> {
     match address.split_once('%').filter(|_| address.starts_with('[')) {
         Some((ip, rest)) if let Some(zone) = rest.strip_prefix("25").filter(|zone| !zone.starts_with(']')) => {
@@ -36,7 +37,8 @@ pub fn unescape_zone(address: &str) -> Cow<'_, str> {
     }
 }
 
-/// The name or IP address in `host:port`, without brackets and without a zone, which has no meaning to other machines.
+/// Returns the name or IP address in `host:port`, without brackets and without a zone, which has no meaning to other
+/// machines.
 pub fn host_of(address: &str) -> &str {
     match address.strip_prefix('[') {
         Some(rest) => rest.split(['%', ']']).next().unwrap_or(rest),
@@ -52,7 +54,7 @@ pub fn without_zone(address: &str) -> Cow<'_, str> {
     }
 }
 
-/// The file of a URL such as `unix:///run/etcd.sock`.
+/// Returns the file of a URL such as `unix:///run/etcd.sock`.
 pub fn socket_path(url: &str) -> Option<&Path> {
     url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://")).filter(|path| !path.is_empty()).map(Path::new)
 }

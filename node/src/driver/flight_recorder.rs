@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use crate::{driver::Step, long_work::background, runtime::host::Clock};
 
-/// How long to wait for the tape's lock. The driver holds it only briefly, between steps, so a longer wait means that
-/// the driver panicked while holding it.
+/// The timeout for taking the tape's lock. The driver holds the lock only briefly, between steps, so a longer wait
+/// means that the driver panicked while holding it.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The flight recorder. Clones share one tape.
@@ -37,7 +37,7 @@ impl FlightRecorder {
         Recorded { replica, recorder: self.clone() }
     }
 
-    /// See [`Tape::reserve`]. To be called after [`FlightRecorder::wrap`].
+    /// See [`Tape::reserve`]. Call this after [`FlightRecorder::wrap`].
     pub fn reserve(&self) {
         self.with_tape(Tape::reserve);
     }

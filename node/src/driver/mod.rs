@@ -50,14 +50,14 @@ const INPUTS_PER_LOOK: usize = 2;
 /// Once a WAL write has this many bytes of entries, no further batch joins it. Encoding them takes about a millisecond.
 /// An iteration also stops taking inputs after this many bytes of entries from peers.
 const WRITE_BYTES: usize = 1 << 20;
-/// A step of background work, which no call waits for, is charged as this many bytes in [`Handle::watch_fair_queue`].
-/// Such a step and its events fill about half a round of that queue.
+/// The cost, in bytes, that [`Handle::watch_fair_queue`] charges for one background step of the replica (a step that no
+/// call waits for). Such a step and its events fill about half a round of that queue.
 const WATCH_STEP_BYTES: usize = 16 << 10;
 
-/// Interval between two counts of the watches that lag behind. A count looks at every stream.
+/// The interval between two counts of the watches that lag behind. A count looks at every stream.
 const WATCH_COUNT_MS: u64 = 1_000;
 
-/// How long a removed member runs on after its last answers, so that they reach the clients before the process ends.
+/// The time that a removed member keeps running, so that its last answers reach the clients before the process ends.
 const ANSWER_GRACE: Duration = Duration::from_millis(100);
 
 /// A [`Replica`], or a wrapper that a test puts around one to inject a bug.
@@ -111,11 +111,11 @@ pub struct Driver {
     metrics: Arc<Metrics>,
     /// The storage, or `None` while `writing` owns it.
     storage: Option<Storage>,
-    /// Bytes of log that a restart would read, as of the last completed write.
+    /// The number of bytes of log that a restart would read, as of the last completed write.
     log_bytes: u64,
     checkpoints: Checkpoints,
     writing: Option<Writing>,
-    /// The newest batch in `writing` whose fsync the replica waits for.
+    /// The newest batch of the write in progress for which the replica has requested an fsync.
     writing_until: Option<PersistId>,
     /// Batches for the next write.
     unwritten: Vec<Persist>,
@@ -314,7 +314,7 @@ impl Driver {
         }
     }
 
-    /// A peer says that this member was removed. Several peers may say so.
+    /// Stops this member, because a peer reports that it was removed. Further reports have no effect.
     fn told_removed(&mut self) {
         if self.exit.is_none() {
             self.note(NodeEvent::Removed);
@@ -446,7 +446,7 @@ impl Driver {
         background::discard(self.replica);
     }
 
-    /// Whether the run ends in an orderly way, so that everything must reach the disk first.
+    /// Returns whether the run ends in an orderly way, so that everything must reach the disk first.
     fn is_orderly_exit(&self) -> bool {
         matches!(self.exit, Some(ExitReason::Stopped | ExitReason::Failed(Failure::Removed { .. })))
     }
@@ -545,7 +545,7 @@ impl Driver {
         Millis(self.host.clock.now().as_millis() as u64)
     }
 
-    /// The time by which iterations are measured.
+    /// Reads the clock that times iterations: the thread's CPU time with extensive metrics, else monotonic time.
     fn time(&self) -> Duration {
         let clock = &self.host.clock;
         let processor = if self.metrics.is_extensive { clock.thread_time() } else { None };

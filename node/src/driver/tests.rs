@@ -66,7 +66,7 @@ struct Node {
 }
 
 impl Node {
-    /// A driver with a stub that has applied one entry of `committed`.
+    /// Returns a driver with a stub that has applied one entry of `committed`.
     async fn new(committed: Index) -> Node {
         let config = Config { checkpoint_entries: Some(0), ..Config::new("n1", "/data") };
         let (disk, notes) = (Arc::<Memory>::default(), Arc::<Notes>::default());
@@ -96,7 +96,7 @@ impl Node {
     }
 }
 
-/// Whether a checkpoint that is due begins during a WAL write, with entries up to `committed` still to apply.
+/// Returns whether a checkpoint that is due begins during a WAL write, with entries up to `committed` still to apply.
 async fn begins_a_checkpoint(committed: Index) -> bool {
     let mut node = Node::new(committed).await;
     node.disk.stuck.store(true, Relaxed);

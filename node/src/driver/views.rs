@@ -28,13 +28,13 @@ pub struct Views {
 }
 
 impl Views {
-    /// Drops the cached clone. To be called before each step, because while a clone exists, writes must copy what it
+    /// Drops the cached clone. Call this before each step, because while a clone exists, writes must copy what it
     /// shares with the state machine.
     pub fn drop_clone(&mut self) {
         self.view = None;
     }
 
-    /// To be called after each step, before its outputs.
+    /// Call this after each step, before its outputs.
     pub fn follow(&mut self, state: &StateMachine) {
         // Free the preview on another thread, because it may hold the last reference to the store from before the long
         // command.

@@ -24,7 +24,7 @@ const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 #[derive(Clone, Default)]
 pub struct Credentials {
     pub token: Option<HeaderValue>,
-    /// The common name of a verified certificate. It counts only without a token.
+    /// The common name in the client's verified certificate. It is used only if the call has no token.
     pub certificate_name: Option<Arc<str>>,
 }
 
@@ -41,7 +41,7 @@ impl Credentials {
         }
     }
 
-    /// The token without a `Bearer ` prefix. It is empty if the header is not valid UTF-8.
+    /// Returns the token without a `Bearer ` prefix. It is empty if the header is not valid UTF-8.
     fn token(&self) -> Option<&str> {
         let text = str::from_utf8(self.token.as_ref()?.as_bytes()).unwrap_or_default();
         Some(text.strip_prefix("Bearer ").unwrap_or(text))
@@ -78,8 +78,8 @@ impl Gate {
         last.as_ref()?.1.caller_at(self.clock.wall())
     }
 
-    /// Whether the client has a simple token whose log-in entry comes after the index `applied`, so that this member
-    /// may not know the token yet.
+    /// Returns whether the client has a simple token whose log-in entry comes after the index `applied`, so that this
+    /// member may not know the token yet.
     pub(super) fn is_ahead(&self, who: &Credentials, applied: Index) -> bool {
         let is_simple = matches!(self.handle.issuer.config.tokens, Tokens::Simple { .. });
         is_simple && who.token().and_then(simple::parse).is_some_and(|(_, index)| index > applied)

@@ -27,7 +27,7 @@ impl AdmittedCall {
     }
 }
 
-/// A lease in one state of the store.
+/// The granted TTL and the keys of a lease, as read at one revision.
 pub struct ListedLease {
     pub revision: Revision,
     pub granted_ttl: i64,
@@ -77,12 +77,12 @@ impl Gate {
         self.decide_with_leases(view?, who, action).await.map(drop)
     }
 
-    /// Asks this member, which must be the leader.
+    /// Runs the lease call on this member, which must be the leader.
     pub async fn call_lease_here(&self, admitted: &AdmittedCall) -> Result<LeaseState, RequestError> {
         self.handle.call_lease(admitted.id, admitted.call).await
     }
 
-    /// The leases that this member knows of, and its revision.
+    /// Returns the leases that this member knows of, and its revision.
     pub async fn lease_ids(&self, who: &Credentials) -> Result<(Revision, Vec<LeaseId>), RequestError> {
         self.ready().await?;
         self.serializable_view(who, Action::Inspect).await?;

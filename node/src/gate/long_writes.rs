@@ -25,16 +25,16 @@ use crate::{
 /// The memory that a waiting call takes in addition to its command, in bytes.
 const CALL_BYTES: usize = 8 << 10;
 
-/// The permit to decode a large transaction. The transaction takes it before it is decoded, and releases it together
-/// with its permit from the write queue.
+/// The permit to decode a large transaction. It is acquired before decoding, and released together with the
+/// transaction's permit from the write queue.
 pub struct DecodePermit {
     _permit: Permit,
-    /// When the transaction began to wait.
+    /// The time at which the transaction began to wait for the permit.
     since: Duration,
 }
 
 impl Gate {
-    /// Whether authentication is on and the caller is not logged in, as far as this member knows.
+    /// Returns whether authentication is on and the caller is not logged in, as far as this member knows.
     pub fn is_anonymous(&self, who: &Credentials) -> bool {
         let auth = self.handle.auth();
         self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
@@ -50,8 +50,8 @@ impl Gate {
         Ok(DecodePermit { _permit: permit, since })
     }
 
-    /// The queue that a write must pass, or `None` for an ordinary write. A write with a [`DecodePermit`] is never
-    /// ordinary, because other transactions are waiting for that permit.
+    /// Returns the queue that a write must pass, or `None` for an ordinary write. A write with a [`DecodePermit`] is
+    /// never ordinary, because other transactions are waiting for that permit.
     pub(super) async fn queue_of(
         &self,
         command: &Command,
@@ -95,8 +95,8 @@ impl Gate {
         // Propose in a separate task, so that the permit stays held if the client leaves.
         let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
-        // Hold the permit for at most half the request timeout. If this write is lost and never answered, a write that
-        // arrives later then still gets the permit before its own wait times out.
+        // Hold the permit for at most half the request timeout. That way, even if this write is lost and never
+        // answered, a later write gets the permit before its own wait times out.
         let end_of_permit = self.clock.sleep(time / 2);
         tasks::spawn(async move {
             let write = pin!(handle.propose_as(caller, command, trace));

@@ -53,7 +53,7 @@ use crate::{
     shared::inbox::{Handle, View},
 };
 
-/// Interval between two checks whether the log was applied, after the start.
+/// The interval at which a call checks whether this member has finished replaying its log after a start.
 const REPLAY_CHECK: Duration = Duration::from_millis(10);
 
 #[derive(Clone)]
@@ -114,16 +114,16 @@ impl Gate {
         error
     }
 
-    /// A linearizable read: checks the caller's permissions, and returns a view that includes every write that any
-    /// member acknowledged before this call. Only what the action names may be read from the view.
+    /// Makes a linearizable read: checks the caller's permissions, and returns a view that includes every write that
+    /// any member acknowledged before this call. Only what the action names may be read from the view.
     pub async fn linearizable_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         let view = self.handle.read_for(action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
     }
 
-    /// A serializable read: checks the caller's permissions, and returns a view of this member's own state, which may
-    /// lag behind the leader's. Only what the action names may be read from the view.
+    /// Makes a serializable read: checks the caller's permissions, and returns a view of this member's own state, which
+    /// may lag behind the leader's. Only what the action names may be read from the view.
     pub async fn serializable_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         let view = self.unchecked_local_view(who, action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
@@ -195,7 +195,8 @@ impl Gate {
         self.read_across_elections(read).await
     }
 
-    /// A linearizable read of what the action names, which is retried if the leader changes. It checks no permissions.
+    /// Makes a linearizable read of the data that the action names, and retries it if the leader changes. It checks no
+    /// permissions.
     async fn read_across_elections(&self, read: Action<'_>) -> Result<View, RequestError> {
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
         let mut result = self.handle.read_for(read).await;
@@ -210,7 +211,7 @@ impl Gate {
         result
     }
 
-    /// The cluster's current users and roles.
+    /// Returns the cluster's current users and roles.
     pub async fn current_auth(&self) -> Result<Arc<Auth>, RequestError> {
         Ok(self.current_auth_view().await?.auth.clone())
     }
@@ -238,9 +239,9 @@ impl Gate {
         self.decide_change(who, Action::Administer, self.decides_for_root()).await.map(|_| Root(()))
     }
 
-    /// Whether this member permits root-only changes without asking the leader. It does so if it has caught up since
-    /// its start, has never seen a user, and knows of no leader other than itself. An operator who has lost the quorum
-    /// then gets the change's real error at once.
+    /// Returns whether this member permits root-only changes without asking the leader. It does so if it has caught up
+    /// since its start, has never seen a user, and knows of no leader other than itself. An operator who has lost the
+    /// quorum then gets the change's real error at once.
     fn decides_for_root(&self) -> bool {
         let has_other_leader = ![MemberId(0), self.handle.member].contains(&self.handle.status().leader);
         !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
@@ -269,7 +270,8 @@ impl Gate {
             Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
-            // Return an error that tells the client that nothing was proposed. A timeout would leave that open.
+            // Return an error that tells the client that nothing was proposed. After a timeout error the client could
+            // not know that.
             Err(_) => Err(RequestError::NoLeader),
         }
     }

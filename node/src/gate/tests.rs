@@ -89,7 +89,7 @@ impl Member {
         Member { gate, ann, login, before, preview, after: Arc::new(state) }
     }
 
-    /// The error of the call, and whether it has waited for the long command.
+    /// Returns the error of the call, and whether it has waited for the long command.
     fn run<T>(&self, call: impl Future<Output = Result<T, RequestError>>) -> (Option<RequestError>, bool) {
         let mut call = pin!(call);
         let mut cx = Context::from_waker(Waker::noop());

@@ -19,8 +19,8 @@ pub struct Watches {
     who: Credentials,
     id: StreamId,
     pub updates: Arc<WatchQueue>,
-    /// The users and roles against which the first watch was checked, if that happened before this member had caught up
-    /// after its start.
+    /// The users and roles that were used to permit a watch before this member had caught up after its start. They may
+    /// have been outdated. `None` if no watch was permitted that early.
     admitted_early_by: Option<Arc<Auth>>,
 }
 
@@ -74,14 +74,14 @@ impl Watches {
         self.gate.handle.push(DriverInput::Watch { stream: self.id, request });
     }
 
-    /// Whether the driver has no room for further requests.
+    /// Returns whether the driver has no room for further requests.
     pub fn is_full(&self) -> bool {
         self.gate.handle.is_full()
     }
 
-    /// Whether a watch was permitted on the basis of outdated users and roles, because they had changed while this
-    /// member was down. If so, the stream must end before it sends another update. Call this after taking the updates
-    /// from the queue.
+    /// Returns whether a watch was permitted on the basis of outdated users and roles, because they had changed while
+    /// this member was down. If so, the stream must end before it sends another update. Call this after taking the
+    /// updates from the queue.
     pub fn is_outdated(&self) -> bool {
         let Some(then) = &self.admitted_early_by else { return false };
         let present = self.gate.handle.auth();
@@ -96,8 +96,8 @@ impl Drop for Watches {
     }
 }
 
-/// The reason that is sent when a watch is refused. etcd's client compares these texts, and logs in again after any of
-/// the first three in the `match` below.
+/// Returns the reason that is sent when a watch is refused. etcd's client compares these texts, and logs in again after
+/// any of the first three in the `match` below.
 fn reason(error: RequestError) -> &'static str {
     match error {
         RequestError::InvalidToken => "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",

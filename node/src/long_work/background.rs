@@ -6,8 +6,8 @@ use crate::runtime::{
     tasks::spawn_blocking,
 };
 
-/// Runs `work` on another thread, for cases in which the node cannot continue without the result. In the simulator it
-/// takes no time.
+/// Runs `work` on another thread and waits for its result. Use it for work that the node cannot continue without. In
+/// the simulator the work takes no simulated time.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     spawn_blocking(work).await.expect("the work does not panic, and the runtime is running")
 }

@@ -26,7 +26,8 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::runtime::{host::Clock, tasks};
 
-/// The bytes that get their turn in one round. Encoding, encrypting and writing them takes about a millisecond.
+/// The number of bytes that tasks may send in one round. Encoding, encrypting and writing them takes about a
+/// millisecond.
 const ROUND_BYTES: usize = 128 << 10;
 /// Each turn in the queue is charged this many bytes in addition to those it sends, because short messages also cost
 /// time.
@@ -47,7 +48,8 @@ pub struct FairQueue {
 struct Rounds {
     /// The total number of bytes that tasks have asked to send.
     asked: u64,
-    /// A task may proceed if its position, the value that `asked` had when the task joined the queue, is below this.
+    /// The position up to which tasks may proceed, exclusive. A task's position is the value that `asked` had when the
+    /// task joined the queue.
     allowed: u64,
     /// The waiting tasks, by their position in the queue.
     waiting: BTreeMap<u64, Waker>,
@@ -64,7 +66,7 @@ impl FairQueue {
         FairQueue { threads: Arc::default(), clock }
     }
 
-    /// The rounds of the current thread. No task moves to another one.
+    /// Returns the queue state of the current thread. Tasks never move between threads.
     fn rounds(&self) -> MappedMutexGuard<'_, Rounds> {
         let thread = thread::current().id();
         MutexGuard::map(self.threads.lock(), |threads| {
@@ -135,8 +137,9 @@ impl FairQueue {
     }
 }
 
-/// How long to pause after rounds that took `time`, during which their thread was on a CPU for `running`. There is no
-/// pause if no other thread wanted the CPU. Otherwise the pause leaves up to three quarters of the time to other work.
+/// Returns the length of the pause that follows some rounds. `time` is how long the rounds took, and `running` is how
+/// much of that their thread spent on a CPU. There is no pause if no other thread wanted the CPU. Otherwise the pause
+/// leaves up to three quarters of the time to other work.
 ///
 /// There is no pause either if only one task is waiting, such as a snapshot for one client, because pauses would only
 /// slow that task down.

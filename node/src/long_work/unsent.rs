@@ -65,7 +65,8 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-/// Counts one part of an answer as made, and as taken by the client when this is dropped.
+/// A guard for one part of an answer. Creating it counts the part as made, and dropping it counts the part as taken by
+/// the client.
 struct Part(Arc<Connection>);
 
 impl Part {
@@ -114,7 +115,7 @@ impl Unsent {
         Bytes::from_owner(Counted { bytes, _part: Part::new(&self.connection) })
     }
 
-    /// The client has taken some bytes of a part that is very long.
+    /// Records that the client has read some bytes of a very long part, so that it does not count as stalled.
     pub fn note_progress(&self) {
         drop(Part::new(&self.connection));
     }
@@ -159,7 +160,7 @@ impl Room {
         self.permit.shrink(bytes);
     }
 
-    /// A part of the answer that keeps the room until it was sent.
+    /// Wraps bytes of the answer, so that the answer's memory stays reserved until they have been sent.
     pub fn chunk(self: &Arc<Room>, bytes: Vec<u8>) -> Bytes {
         Bytes::from_owner(Chunk { bytes, _part: Part::new(&self.connection), _room: self.clone() })
     }

@@ -43,7 +43,7 @@ pub const GRPC_CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Path and kind of every method, sorted by path.
+/// The path and kind of every method, sorted by path.
 const METHODS: &[(&str, &str)] = &[
     ("/etcdserverpb.Auth/AuthDisable", "unary"),
     ("/etcdserverpb.Auth/AuthEnable", "unary"),
@@ -108,18 +108,18 @@ impl Method {
         METHODS.binary_search_by_key(&path, |(path, _)| path).ok().map(Method)
     }
 
-    /// `service` is a name such as `etcdserverpb.KV`.
+    /// Returns whether this gRPC service is known. `service` is a name such as `etcdserverpb.KV`.
     pub fn has_service(service: &str) -> bool {
         METHODS.iter().any(|(path, _)| names(path).0 == service)
     }
 
-    /// Whether the response is a single message, so that the call ends with it.
+    /// Returns whether the response is a single message, so that the call ends with it.
     pub fn is_unary(self) -> bool {
         METHODS[self.0].1 == "unary"
     }
 }
 
-/// The service and the method in a path of [`METHODS`].
+/// Returns the service and the method in a path of [`METHODS`].
 fn names(path: &str) -> (&str, &str) {
     path.trim_start_matches('/').split_once('/').unwrap_or_default()
 }
@@ -146,7 +146,7 @@ pub struct Call {
     metrics: Arc<Metrics>,
     /// The method, or `None` once the call has ended.
     method: Option<Method>,
-    /// When the call began. `None` if calls are not measured.
+    /// The clock, and the time at which the call began. `None` if the durations of calls are not measured.
     begun: Option<(Arc<dyn Clock>, Duration)>,
 }
 
@@ -167,7 +167,8 @@ impl Call {
         }
     }
 
-    /// Counts a unary call as ended with its response, and a stream with the end of its body.
+    /// Records the end of a call. A unary or failed call ends now. For a stream, it wraps the response body, so that
+    /// the call is recorded when the body ends.
     pub fn respond(mut self, response: http::Response<Body>) -> http::Response<Body> {
         let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
         if code == Code::Ok && self.method.is_some_and(|method| !method.is_unary()) {

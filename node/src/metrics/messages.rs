@@ -8,12 +8,12 @@ const PREFIX_BYTES: usize = 5;
 pub struct Messages {
     prefix: [u8; PREFIX_BYTES],
     prefix_len: usize,
-    /// Bytes of the current message that are still to come.
+    /// The number of bytes of the current message that are still to come.
     rest: usize,
 }
 
 impl Messages {
-    /// The number of messages that begin in the next bytes.
+    /// Consumes the next bytes of the stream, and returns the number of message prefixes that they complete.
     pub fn count(&mut self, mut bytes: &[u8]) -> u64 {
         let mut count = 0;
         loop {

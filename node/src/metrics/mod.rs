@@ -93,11 +93,11 @@ pub struct Metrics {
     puts: AtomicU64,
     deletes: AtomicU64,
     expired_leases: AtomicU64,
-    /// Steps of the driver that took longer than [`SLOW_STEP`].
+    /// The number of steps of the driver that took longer than [`SLOW_STEP`].
     slow_steps: AtomicU64,
     log_bytes: AtomicU64,
     is_learner: AtomicU64,
-    /// Bytes that clients sent and got.
+    /// The number of bytes received from clients.
     pub client_received_bytes: AtomicU64,
     pub client_sent_bytes: AtomicU64,
     pub healthy_answers: AtomicU64,
@@ -108,7 +108,7 @@ pub struct Metrics {
     slow_reads: AtomicU64,
     /// The number of reads that failed for another reason than a timeout.
     failed_reads: AtomicU64,
-    /// When this leader last sent a heartbeat to a member, and in which term.
+    /// The term and the time of the last heartbeat that this leader sent to each member.
     heartbeats: Mutex<BTreeMap<MemberId, (Term, Duration)>>,
     heartbeat_interval: Duration,
     late_heartbeats: AtomicU64,
@@ -142,7 +142,7 @@ pub struct Metrics {
     peers: Mutex<BTreeMap<MemberId, Arc<Traffic>>>,
 }
 
-/// The results of a check of this member's health.
+/// The results of one health check: its latest outcome, and how often it has passed and failed.
 #[derive(Default)]
 struct Checked {
     is_good: bool,
@@ -161,7 +161,7 @@ impl Metrics {
         }
     }
 
-    /// The traffic with this member, which is exported until [`Metrics::forget_peer`].
+    /// Returns the traffic counters for the peer `id`. They are exported until [`Metrics::forget_peer`] is called.
     pub fn peer(&self, id: MemberId) -> Arc<Traffic> {
         self.peers.lock().entry(id).or_default().clone()
     }
@@ -328,7 +328,7 @@ impl Metrics {
         }
     }
 
-    /// All metrics in Prometheus' text format.
+    /// Renders all metrics in Prometheus' text format.
     pub fn render(
         &self,
         member: MemberId,

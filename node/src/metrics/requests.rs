@@ -11,7 +11,8 @@ use parking_lot::{Mutex, RwLock};
 /// The most versions that are counted under their own name. There is a limit because a client can send any text, and
 /// each one would stay in memory.
 const VERSIONS_MAX: usize = 32;
-/// The label for versions beyond that limit, and for those with characters that no version has.
+/// The label for client versions beyond the first [`VERSIONS_MAX`], and for texts with characters that cannot be part
+/// of a version.
 const OTHER: &str = "other";
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! What this member exchanges with one other member.
+//! Metrics of the traffic between this member and one peer.
 use std::{
     collections::BTreeMap,
     fmt::Write,
@@ -31,7 +31,7 @@ pub struct Traffic {
     pub received_bytes: AtomicU64,
     /// The number of messages that were dropped.
     pub sent_failures: AtomicU64,
-    /// How often the stream from the peer had an unreadable message.
+    /// The number of unreadable messages on the stream from the peer.
     pub received_failures: AtomicU64,
     /// Whether this member receives the peer's messages.
     pub is_active: AtomicBool,
@@ -63,7 +63,7 @@ impl Snapshots {
     }
 }
 
-/// A snapshot on its way. It has failed if it is dropped before it was delivered.
+/// A snapshot transfer in progress. It counts as failed if it is dropped before `is_delivered` is set.
 pub struct Transfer<'a> {
     snapshots: &'a Snapshots,
     clock: &'a dyn Clock,

@@ -45,7 +45,8 @@ impl<T: AsyncWrite + Unpin> BatchedWrites<T> {
         BatchedWrites(Arc::new(Mutex::new(Stream { io, unsent: Vec::new(), is_flushed: true })))
     }
 
-    /// Runs the task that `serve` makes of this stream. After each poll of the task, its writes are sent.
+    /// Calls `serve` with this stream, and runs the future that it returns. After each poll of that future, the
+    /// collected writes are sent.
     pub async fn run<F: Future>(self, serve: impl FnOnce(BatchedWrites<T>) -> F) -> F::Output {
         let mut task = pin!(serve(self.clone()));
         poll_fn(|cx| {

@@ -20,9 +20,9 @@ use crate::{
 
 /// Writes of up to this many bytes do not wait for a turn in the fair queue.
 pub const SHORT_BYTES_MAX: usize = 8 << 10;
-/// During a write of more bytes than this, every partial write counts as progress of the client. Only a message that
-/// must stay in one chunk is this long. All other answers are split into parts, and their progress is counted part by
-/// part.
+/// The size above which a write is very long, so that each partial write counts as progress of the client. Only a
+/// message that must stay in one chunk is this long. All other answers are split into parts, and their progress is
+/// counted part by part.
 const PART_BYTES_MAX: usize = 128 << 10;
 /// In the fair queue, closing a connection counts as this many bytes, because it takes about 50 microseconds to close a
 /// socket.
@@ -53,7 +53,7 @@ pub struct Connection {
     fair_queue: FairQueue,
     /// The next write's place in the fair queue.
     place: Place,
-    /// The place in the fair queue for handling the end of the client's data.
+    /// The place in the fair queue at which a read waits before it reports that the client has closed the connection.
     end: Place,
     /// Whether the next write has already had its turn in the fair queue, but found the socket full. It then keeps that
     /// turn.
@@ -67,7 +67,7 @@ impl Connection {
         Connection { io, fair_queue, place: Place::default(), end: Place::default(), has_turn: false, metrics, unsent }
     }
 
-    /// Writes this many bytes with `write`, once it is their turn.
+    /// Calls `write` to write `bytes` bytes. A long write first waits for its turn in the fair queue.
     fn poll_in_turn(
         &mut self,
         bytes: usize,

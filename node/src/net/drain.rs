@@ -13,7 +13,8 @@ use crate::runtime::host::{BoxFuture, Clock};
 #[derive(Clone)]
 pub struct ShutdownSignal {
     sent: Shared<BoxFuture<'static, ()>>,
-    /// This is dropped with the last copy of the signal, which tells the sender that all connections have ended.
+    /// A channel end that is never written to. The channel closes when the last copy of the signal is dropped, which
+    /// tells the code that sent the signal that all connections have ended.
     _connections: mpsc::Sender<Infallible>,
 }
 

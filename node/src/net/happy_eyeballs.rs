@@ -9,10 +9,11 @@ use futures::{
 
 use crate::runtime::host::{BoxFuture, Sleep};
 
-/// Time that an attempt has before the next one begins beside it (the value that RFC 8305 recommends).
+/// The time that an attempt has before the next one begins beside it (the value that RFC 8305 recommends).
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Returns the first success of these attempts, or else the error of the first attempt. `None` if there are none.
+/// Returns the first success of these attempts, or else the error of the first attempt. Returns `None` if there are
+/// none.
 ///
 /// Earlier attempts are preferred, but a silent one does not hold up the next.
 pub async fn first_answer<T, E>(

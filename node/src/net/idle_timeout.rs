@@ -84,7 +84,8 @@ impl hyper::rt::Sleep for HeadSleep {}
 impl Future for HeadSleep {
     type Output = ();
 
-    /// Starts the timer once bytes have arrived. That works because hyper polls this after everything that it receives.
+    /// Starts the timer once the first bytes of the request head have arrived. No waker is needed before that, because
+    /// hyper polls this future whenever it has received something.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         if this.received.load(Relaxed) == this.before {
@@ -147,7 +148,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether the server still waits for a client that sent exactly these bytes, although the timeout has passed.
+    /// Returns whether the server still waits for a client that sent exactly these bytes, although the timeout has
+    /// passed.
     async fn keeps_waiting(bytes: &[u8]) -> bool {
         let (mut client, server) = duplex(1_024);
         let mut server = NotSilent::new(Box::new(server), Box::pin(std::future::ready(())));

@@ -68,7 +68,7 @@ where
     in_time(host, within, exchange).await
 }
 
-/// A connection for requests to `url`'s host. It ends when it is dropped.
+/// Opens an HTTP/1 connection to `url`'s host. The connection closes when the returned sender is dropped.
 pub async fn connect<B>(host: &Host, url: &str) -> Result<SendRequest<B>, AskError>
 where
     B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + Unpin + 'static,

@@ -58,8 +58,8 @@ pub struct Seen {
     last: Duration,
 }
 
-/// The value of [`IDENTITIES`] that this member sends. Removed members are left out, because their ids are never
-/// reused.
+/// Returns the value of [`IDENTITIES`] that this member sends. Removed members are left out, because their ids are
+/// never reused.
 pub fn identities(own: MemberId, directory: &DirectoryId, is_removed: impl Fn(MemberId) -> bool) -> String {
     let mut ids = directory.peers();
     ids.retain(|member, _| !is_removed(*member));
@@ -92,7 +92,8 @@ fn add_to(context: &Context, headers: &mut HeaderMap) {
     }
 }
 
-/// The identities that the sender of these headers knows, its own among them. Empty if it is an etcd.
+/// Returns the identities that the sender of these headers knows, its own among them. The result is empty if it is an
+/// etcd.
 pub fn known_to(headers: &HeaderMap) -> Identities {
     headers.get(IDENTITIES).and_then(|header| parse(header.to_str().ok()?)).unwrap_or_default()
 }
@@ -132,9 +133,9 @@ pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers:
         .or_else(|| never_ran(own, directory, headers))
 }
 
-/// Reports a conflict if this directory just came from etcd, and the peer says that this member has never run. A peer
-/// that lags very far behind says the same. Such a peer is refused too, until it has caught up or a quorum has accepted
-/// this member.
+/// Returns a conflict if this data directory was just taken over from etcd, but the peer says that this member has
+/// never run. A peer that lags very far behind makes the same claim. It is refused too, until it has caught up or a
+/// quorum has accepted this member.
 fn never_ran(own: MemberId, directory: &DirectoryId, headers: &HeaderMap) -> Option<Conflict> {
     let mut have_run = headers.get(HAVE_RUN).filter(|_| directory.is_just_from_etcd())?.to_str().ok()?.split(',');
     (!have_run.any(|id| id == own.to_string())).then_some(Conflict::NeverRan)
@@ -171,7 +172,7 @@ pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Re
     }
 }
 
-/// The identities that the sender knows, without removed members, whose ids are never reused.
+/// Returns the identities that the sender knows, without removed members, whose ids are never reused.
 fn current_identities(context: &Context, headers: &HeaderMap) -> Identities {
     let (mut identities, membership) = (known_to(headers), context.table.lock().membership.clone());
     identities.retain(|member, _| !membership.is_removed(*member));
@@ -204,7 +205,7 @@ fn find_conflict(
 }
 
 impl Conflict {
-    /// The advice for the operator of a member that has stopped because of this conflict.
+    /// Returns the advice for the operator of a member that has stopped because of this conflict.
     fn advice(self) -> &'static str {
         match self {
             Conflict::OlderCopy => {
@@ -226,7 +227,7 @@ impl Peer {
         *seen = conflict.map(|conflict| Seen { conflict, first, last: now });
     }
 
-    /// The conflict with this peer, if it has lasted for some time and still does.
+    /// Returns the conflict with this peer, if it has lasted for some time and still does.
     pub(super) fn lasting_conflict(&self, now: Duration, limits: &Limits) -> Option<Conflict> {
         let Seen { conflict, first, last } = (*self.conflict.lock())?;
         let lasts = (last.saturating_sub(first)).as_millis() as u64 >= limits.directory_conflict_ms;
@@ -236,7 +237,7 @@ impl Peer {
     }
 }
 
-/// What the connections and conflicts with its peers mean for this member.
+/// The decision whether this member is accepted or must stop, based on its connections and conflicts with peers.
 #[derive(Debug, Default)]
 pub struct Verdict {
     /// Whether a quorum exchanges raft messages with this member.
@@ -334,7 +335,7 @@ mod tests {
         In(Conflict),
     }
 
-    /// Whether member 1 stops with peers in these states.
+    /// Returns whether member 1 stops with peers in these states.
     fn stops(states: &[State], was_accepted: bool) -> bool {
         let mut membership = Membership::default();
         for id in 1..=states.len() as u64 + 1 {

@@ -1,5 +1,5 @@
-//! What a member without a log asks the others in `--initial-cluster` before it takes part. etcd's counterparts are
-//! `GetClusterFromRemotePeers` and `isMemberBootstrapped` in `server/etcdserver/cluster_util.go`.
+//! The requests that a member without a log sends to the others in `--initial-cluster` before it takes part. etcd's
+//! counterparts are `GetClusterFromRemotePeers` and `isMemberBootstrapped` in `server/etcdserver/cluster_util.go`.
 //!
 //! - A member that joins (`--initial-cluster-state existing`) asks for the list of members until one list has its own
 //!   peer URLs. A peer whose log lags behind does not list the new member yet, so one answer proves nothing. If the new
@@ -31,9 +31,9 @@ use crate::{
 /// The time between two rounds of requests.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What a peer says of the cluster that this member joins.
+/// The cluster that this member joins, as a peer has described it.
 pub struct FoundCluster {
-    /// The id of this member and of the cluster.
+    /// This member's id and the cluster's id.
     pub metadata: Metadata,
     pub members: Vec<Member>,
     /// The identities of the members' data directories. They must be remembered before any other peer is contacted.
@@ -95,7 +95,8 @@ fn own_id(
     }
     let is_own = |member: &&Member| sorted(&member.peer_urls) == urls;
     let Member { id, name, .. } = answer.members.iter().find(is_own).ok_or("lists no member with these URLs")?;
-    // This list may be old: the member may have been removed, and a new one added at the same URLs.
+    // Refuse the id of a member that has already run. This peer's list may be outdated: that member may have been
+    // removed, and a new one added at the same URLs.
     if all.iter().flatten().any(|answer| answer.says_has_run(*id)) {
         return Err(format!(
             "lists member {id} with these URLs, but that member has run before; if its data is lost, remove it and add it again"
@@ -107,7 +108,8 @@ fn own_id(
     if !name.is_empty() && listed.any(|member| member.name.is_empty()) {
         return Err(format!("still lists member {id}, which had these URLs before"));
     }
-    // In any majority, at least one member knows whether the initial member was replaced.
+    // Require answers from all peers or from a majority of the members. If the initial member was replaced, at least
+    // one member of any majority knows it.
     let answered = all.iter().flatten().count();
     let is_confirmed = answered == all.len() || 2 * answered > answer.members.len();
     if !name.is_empty() && !is_confirmed && !is_last_round {
@@ -139,7 +141,8 @@ pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata
                 return Err(Failure::OtherCluster { url: url.clone(), theirs: answer.cluster, own: own.cluster });
             }
         }
-        // A peer that still reads its log has a cluster, and can soon say whether it knows this member.
+        // Ask again if a peer is still reading its log. That peer belongs to a cluster, and can soon say whether it
+        // knows this member.
         let is_recovering = answers.iter().any(|answer| matches!(answer, Err(AskError::Recovering)));
         if !is_recovering || host.clock.now() >= deadline {
             return Ok(answers.into_iter().flatten().flat_map(|answer| answer.identities).collect());
@@ -152,7 +155,7 @@ fn deadline(config: &Config, host: &Host) -> Duration {
     host.clock.now() + Duration::from_millis(config.limits.join_timeout_ms)
 }
 
-/// The peer URLs in `--initial-cluster` that are not this member's.
+/// Returns the peer URLs in `--initial-cluster` that are not this member's.
 fn other_urls(config: &Config) -> Vec<String> {
     let urls = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
     urls.filter(|url| !config.advertise_peer_urls.contains(url)).cloned().collect()
@@ -177,8 +180,8 @@ impl Answer {
         self.members.iter().any(|member| sorted(&member.peer_urls) == urls && self.says_has_run(member.id))
     }
 
-    /// Whether the answer shows that this member has run: it has published its client URLs, or the peer remembers its
-    /// data directory.
+    /// Returns whether the answer shows that this member has run: it has published its client URLs, or the peer
+    /// remembers its data directory.
     fn says_has_run(&self, id: MemberId) -> bool {
         let published = self.members.iter().any(|member| member.id == id && member.has_run());
         published || self.identities.contains_key(&id)
@@ -193,7 +196,7 @@ enum AskError {
     Failed(String),
 }
 
-/// The cluster of the member at `url`, and its members.
+/// Asks the member at `url` for its cluster's id and members.
 pub async fn ask_for_members(config: &Config, host: &Host, url: &str) -> Result<(ClusterId, Vec<Member>), String> {
     ask(config, host, url).await.map(|answer| (answer.cluster, answer.members)).map_err(|error| error.to_string())
 }

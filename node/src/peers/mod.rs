@@ -79,7 +79,7 @@ pub struct Leader {
 /// The most messages with clients' proposals that may wait for a connection to the leader.
 const PROPOSALS_MAX: usize = 1_000;
 
-/// What the tasks that talk to peers share.
+/// The state that is shared by all tasks that talk to peers.
 #[derive(Clone)]
 pub struct Context {
     pub host: Host,
@@ -120,7 +120,7 @@ pub struct Peer {
     snapshots_lost: AtomicUsize,
     /// Whether the peer is no longer a member, so that its connections must end.
     gone: AtomicBool,
-    /// How the peer's data is in conflict with this member's.
+    /// The conflict between the peer's data directory and this member's, if one was seen.
     conflict: Mutex<Option<identity::Seen>>,
     traffic: Arc<Traffic>,
 }
@@ -138,10 +138,10 @@ struct Incoming {
     /// Identifies the run (one start) of the peer's process that answered last. `None` if the peer does not report one,
     /// as with etcd members.
     run: Mutex<Option<Arc<str>>>,
-    /// Since when the stream has been up, by this member's clock.
+    /// The time at which the stream was connected, by this member's clock. `None` while it is down.
     since: Mutex<Option<Duration>>,
-    /// Set when a process asks for a stream as this peer, while another process answers at the peer's URL. It has the
-    /// run of the asking process, and the time at which it asked.
+    /// A sign that two processes may be running as this peer. It is set when one process asks for a stream while a
+    /// different one answers at the peer's URL. It holds the run id of the asking process, and the time of its request.
     disputed: Mutex<Option<(Arc<str>, Duration)>>,
 }
 
@@ -151,8 +151,8 @@ impl Incoming {
         self.waker.wake();
     }
 
-    /// Whether the peer's process has restarted since the time `then`, when its run was `run`. For a peer that does not
-    /// report its run, a new connection counts as a new process.
+    /// Returns whether the peer's process has restarted since the time `then`. `run` is the run id that the peer
+    /// reported at that time. For a peer that reports no run id, a new connection counts as a restart.
     fn has_restarted(&self, run: Option<&str>, then: Duration) -> bool {
         match (run, self.run.lock().as_deref()) {
             (Some(then), Some(now)) => then != now,
@@ -161,17 +161,17 @@ impl Incoming {
         }
     }
 
-    /// Whether the stream was connected after this time.
+    /// Returns whether the stream was connected after this time.
     fn is_newer(&self, then: Duration) -> bool {
         self.since.lock().is_some_and(|since| since > then)
     }
 
     /// Decides whether the peer's process may have the stream that it asks for. `run` identifies that process.
     ///
-    /// If this member's incoming stream comes from another process of the peer, that process has usually ended without
-    /// closing the stream, because its machine lost power. So the incoming stream is dialled again. If the other
-    /// process answers once more, two processes run as the same member, and only the one that answers at the peer's URL
-    /// can take part.
+    /// If this member's incoming stream comes from a different process of the peer, that older process has usually died
+    /// without closing the stream, because its machine lost power. So the incoming stream is dialled again. If the
+    /// older process answers again, two processes are running as the same member, and only the one that answers at the
+    /// peer's URL may take part.
     fn accepts_run(&self, run: &str, now: Duration) -> bool {
         let is_up = self.since.lock().is_some();
         if !is_up || self.run.lock().as_deref().is_none_or(|answering| answering == run) {
@@ -276,13 +276,13 @@ impl Peer {
         }
     }
 
-    /// The URL to try after this many failed attempts: each of the peer's URLs in turn.
+    /// Returns the URL to try after this many failed attempts: each of the peer's URLs in turn.
     fn url(&self, attempt: usize) -> String {
         let urls = self.urls.lock();
         urls.get(attempt % urls.len().max(1)).cloned().unwrap_or_default()
     }
 
-    /// All of the peer's URLs, starting with the one for this attempt.
+    /// Returns all of the peer's URLs, starting with the one for this attempt.
     fn urls(&self, attempt: usize) -> Vec<String> {
         let mut urls = self.urls.lock().clone();
         let first = attempt % urls.len().max(1);
@@ -348,7 +348,7 @@ impl Peers {
         self.context.connect(&mut table);
     }
 
-    /// The peers that are connected, and those that have been connected long enough to count as healthy.
+    /// Returns the peers that are connected, and those that have been connected long enough to count as healthy.
     pub fn connectivity(&self, now: Duration) -> replica::Peers {
         let healthy_after_ms = self.context.handle.limits.peer_healthy_after_ms;
         let table = self.context.table.lock();
@@ -450,7 +450,7 @@ fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
 
-/// A version's major and minor number.
+/// Returns a version's major and minor number.
 fn parse_version(text: &str) -> Option<(u64, u64)> {
     let mut parts = text.split('.');
     let mut next = || parts.next()?.parse().ok();

@@ -47,13 +47,13 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
     ROUTES.into_iter().map(|(_, path, _)| path)
 }
 
-/// The route of a path, and the method that it takes.
+/// Returns the route of a path, and the method that it takes.
 pub fn find(path: &str) -> Option<(Route, Method)> {
     let fits = |known: &str| if known.ends_with('/') { path.starts_with(known) } else { path == known };
     ROUTES.into_iter().find(|(_, known, _)| fits(known)).map(|(method, _, route)| (route, method))
 }
 
-/// The id with which a path ends.
+/// Returns the id with which a path ends.
 pub fn id_in(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }

@@ -55,7 +55,7 @@ use crate::{
     },
 };
 
-/// Requests of one member that may wait at the same time, on a connection that they share.
+/// The most concurrent requests that a peer may have on one HTTP/2 connection.
 const REQUESTS_MAX: u32 = 10_000;
 
 /// Serves peers for as long as the node runs.
@@ -71,8 +71,8 @@ pub async fn serve(context: Context, mut listener: Box<dyn Listener>) {
 /// Answers peers while `start` reads this member's data or creates it. `has_data` says whether the member already has a
 /// cluster.
 ///
-/// Members that bootstrap a cluster together ask each other whether there is one. If none of them answered before it
-/// has started, all would wait for each other.
+/// Members that bootstrap a cluster together ask each other whether the cluster already exists. If they answered only
+/// once they had started, they would all wait for each other.
 pub async fn answer_while_starting<T>(
     listeners: &mut [Box<dyn Listener>],
     clock: &Arc<dyn Clock>,
@@ -97,9 +97,9 @@ pub async fn answer_while_starting<T>(
     }
 }
 
-/// How long a new connection may stay silent when the member is short of connections. Silent connections come from
-/// etcd: if it dials for a request and another connection becomes free first, it sends the request there and keeps the
-/// new connection unused.
+/// The longest time that a new connection may stay silent when the member is short of connections. Silent connections
+/// come from etcd: if it dials for a request and another connection becomes free first, it sends the request there and
+/// keeps the new connection unused.
 const CROWDED_SILENCE_MAX: Duration = Duration::from_millis(200);
 
 async fn accept_peers<F>(
@@ -186,9 +186,9 @@ async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answ
     response
 }
 
-/// Whether a browser sent the request. Without this check a web site could act as a member, if its visitor's machine
-/// can reach this port. No member sends `Origin` or `Accept-Language`, and a script cannot make a browser leave out
-/// both.
+/// Returns whether a browser sent the request. Without this check a web site could act as a member, if its visitor's
+/// machine can reach this port. No member sends `Origin` or `Accept-Language`, and a script cannot make a browser leave
+/// out both.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || headers.contains_key(ACCEPT_LANGUAGE)
 }
@@ -250,7 +250,7 @@ impl Answer {
     }
 }
 
-/// The members as etcd lists them: a JSON array.
+/// Returns the members as etcd lists them: a JSON array.
 fn members(membership: &Membership) -> String {
     let members: Vec<_> = membership.members().collect();
     serde_json::to_string(&members).expect("members are plain data")
@@ -355,7 +355,8 @@ fn receiver(context: &Context, request: &Request<Incoming>) -> Result<Arc<Peer>,
     Ok(peer)
 }
 
-/// The peer that makes a request. It may have been added although this member's log does not say so yet.
+/// Returns the peer that sent a request. An unknown sender is added with the URLs in its headers, because it may be a
+/// new member that this member's log does not list yet.
 fn sender(context: &Context, headers: &HeaderMap, from: MemberId) -> Result<Arc<Peer>, Rejection> {
     if context.table.lock().membership.is_removed(from) {
         return Err(gone());
@@ -378,7 +379,7 @@ fn check_identity(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result
     identity::check(context, peer, headers).map_err(refusal)
 }
 
-/// Whether raft messages may be exchanged with the process that makes a request as `peer`.
+/// Returns whether raft messages may be exchanged with the process that makes a request as `peer`.
 fn check_sender(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(), Rejection> {
     check_identity(context, headers, peer)?;
     let run = headers.get(RUN_HEADER).and_then(|run| run.to_str().ok());

@@ -37,7 +37,7 @@ pub struct Host {
 /// Files and directories.
 pub trait Disk: Send + Sync + 'static {
     fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
-    /// The names in `dir`, sorted. [`io::ErrorKind::NotFound`] if the directory does not exist.
+    /// Returns the names in `dir`, sorted. Fails with [`io::ErrorKind::NotFound`] if the directory does not exist.
     fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> BoxFuture<'a, io::Result<Arc<dyn File>>>;
     /// Renames a file, and replaces `to` if it exists.
@@ -47,14 +47,14 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes the directory's entries durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
-    /// The free space of the disk with this directory, in bytes. `None` if it is not known.
+    /// Returns the free space of the disk with this directory, in bytes. Returns `None` if it is not known.
     fn free<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<Option<u64>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Locks a directory or a file against other processes, with the lock that etcd uses. [`io::ErrorKind::WouldBlock`]
-    /// if another process holds the lock. The lock stays on the file when the file is renamed. The default does
-    /// nothing, which suits a disk that only one process can reach.
+    /// Locks a directory or a file against other processes, with the lock that etcd uses. Fails with
+    /// [`io::ErrorKind::WouldBlock`] if another process holds the lock. The lock stays on the file when the file is
+    /// renamed. The default does nothing, which suits a disk that only one process can reach.
     fn lock<'a>(&'a self, _path: &'a Path) -> BoxFuture<'a, io::Result<Lock>> {
         Box::pin(async { Ok(Box::new(()) as Lock) })
     }
@@ -75,7 +75,8 @@ pub enum Open {
     Create,
 }
 
-/// Whether an operation failed because the disk is full, or because the user, group or project has used up its quota.
+/// Returns whether an operation failed because the disk is full, or because the user, group or project has used up its
+/// quota.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -119,14 +120,14 @@ pub trait Net: Send + Sync + 'static {
     fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
     fn connect<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>>;
 
-    /// The address that the host name of a URL stands for, with the URL's port. The default knows no names.
+    /// Returns the address that the host name of a URL stands for, with the URL's port. The default knows no names.
     fn resolve<'a>(&'a self, _url: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
         Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
     }
 }
 
 pub trait Listener: Send + 'static {
-    /// The next connection. Rejected and silent connections are skipped and delay no other.
+    /// Accepts the next connection. Rejected and silent connections are skipped, and do not delay other connections.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>>;
 
     /// Like [`Listener::accept`], but also returns what is known about the other side. The default knows nothing.
@@ -173,7 +174,7 @@ pub trait Clock: Send + Sync + 'static {
     fn wall(&self) -> Duration;
     fn sleep(&self, time: Duration) -> Sleep;
 
-    /// The CPU time that this thread has used. `None` if it is not measured.
+    /// Returns the CPU time that this thread has used. Returns `None` if it is not measured.
     fn thread_time(&self) -> Option<Duration> {
         None
     }
@@ -183,8 +184,8 @@ pub trait Clock: Send + Sync + 'static {
 pub trait Probe: Send + Sync + 'static {
     fn note(&self, event: NodeEvent);
 
-    /// Whether the probe needs the events of every entry that is applied during a start. Those events take memory in
-    /// proportion to the log.
+    /// Returns whether the probe needs the events of every entry that is applied during a start. Those events take
+    /// memory in proportion to the log.
     fn follows_entries(&self) -> bool {
         true
     }
@@ -194,12 +195,12 @@ pub trait Probe: Send + Sync + 'static {
         None
     }
 
-    /// The memory of the process and its limit. `None` if there is no limit.
+    /// Returns the memory of the process and its limit. Returns `None` if there is no limit.
     fn memory(&self) -> Option<Memory> {
         None
     }
 
-    /// A profile of the process in pprof's format. `None` if the operator has not allowed profiles.
+    /// Returns a profile of the process in pprof's format. Returns `None` if the operator has not allowed profiles.
     fn profile(&self, _kind: Profile) -> Option<BoxFuture<'static, io::Result<Vec<u8>>>> {
         None
     }

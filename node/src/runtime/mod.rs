@@ -1,4 +1,5 @@
-//! What a node runs on: the [`host::Host`] with its disk, network and clock, and tasks and timers on it.
+//! The environment that a node runs on: the [`host::Host`] with its disk, network and clock, and the tasks and timers
+//! that are built on it.
 //!
 //! This module uses no other part of the node.
 pub mod host;

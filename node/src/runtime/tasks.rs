@@ -12,7 +12,7 @@ thread_local! {
     static START: Cell<Option<Start>> = const { Cell::new(None) };
 }
 
-/// From now on the tasks of all nodes in this thread are started this way, and not by tokio.
+/// Makes all nodes on this thread spawn their tasks with `start` instead of tokio from now on.
 pub fn start_with(start: Start) {
     START.set(Some(start));
 }

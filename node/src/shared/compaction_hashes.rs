@@ -59,14 +59,14 @@ impl CompactionHashes {
         true
     }
 
-    /// The hash of the compaction at this revision, if it is one of the last. Revision 0 means the current revision, so
-    /// it never matches a compaction.
+    /// Returns the hash of the compaction at this revision, if it is one of the last. Revision 0 means the current
+    /// revision, so it never matches a compaction.
     pub fn get(&self, revision: Revision) -> Option<HistoryHash> {
         let is_wanted = |hash: &HistoryHash| hash.revision == revision && revision != Revision(0);
         self.0.lock().last.iter().copied().find(is_wanted)
     }
 
-    /// All hashes that are kept, oldest first.
+    /// Returns all hashes that are kept, oldest first.
     pub fn all(&self) -> Vec<HistoryHash> {
         self.0.lock().last.clone()
     }

@@ -115,7 +115,7 @@ pub enum DriverInput {
     Stop,
 }
 
-/// What a client wants from the leader about a lease.
+/// The kind of lease request that a client makes to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseCall {
     KeepAlive,
@@ -133,8 +133,9 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// Makes this state consistent with the lease whose keys were read, and whose TTL is `granted_ttl`. The id may have
-    /// been granted again since that read. So the result has `granted_ttl` as its TTL, and no more time left than that.
+    /// Returns this state with its TTL replaced by `granted_ttl`, and its remaining time capped at that TTL.
+    /// `granted_ttl` comes from the read that listed the lease's keys. The two TTLs can differ, because the same lease
+    /// id may have been granted again since that read.
     pub fn of_grant(self, granted_ttl: i64) -> LeaseState {
         LeaseState { granted_ttl, ttl_left: self.ttl_left.min(granted_ttl) }
     }
@@ -147,8 +148,8 @@ struct Inbox {
     view: OfferedView,
 }
 
-/// Access to the driver, for what the member does by itself. Requests of clients go through the
-/// [`Gate`](crate::gate::Gate).
+/// The interface to the driver for the member's own tasks. Requests of clients go through the
+/// [`Gate`](crate::gate::Gate) instead.
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
@@ -223,7 +224,7 @@ impl Handle {
         answer.await.map_err(|_| RequestError::Stopped)
     }
 
-    /// Asks this member, which must be the leader.
+    /// Renews a lease or reads its remaining time. This member must be the leader.
     pub async fn call_lease(&self, id: LeaseId, call: LeaseCall) -> Result<LeaseState, RequestError> {
         let (reply, answer) = oneshot::channel();
         if self.is_full() {
@@ -276,7 +277,7 @@ impl Handle {
         answer.await.map_err(|_| RequestError::Stopped)?.result.map(drop)
     }
 
-    /// A view that includes every write which any member acknowledged before this call.
+    /// Returns a view that includes every write which any member acknowledged before this call.
     pub async fn read(&self) -> Result<View, RequestError> {
         self.read_for(Action::Administer).await
     }
@@ -291,7 +292,7 @@ impl Handle {
         self.enough_for(action, newest).await
     }
 
-    /// A view of this member's own state, which may lag behind the leader's.
+    /// Returns a view of this member's own state, which may lag behind the leader's.
     pub async fn view(&self) -> Result<View, RequestError> {
         self.view_for(Action::Administer).await
     }

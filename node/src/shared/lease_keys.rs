@@ -20,7 +20,7 @@ impl<'a> FromIterator<&'a [u8]> for LeaseKeys {
 }
 
 impl LeaseKeys {
-    /// The encoded keys, which follow the other fields of a `LeaseTimeToLiveResponse`.
+    /// Returns the encoded keys, which follow the other fields of a `LeaseTimeToLiveResponse`.
     pub fn encoded(self) -> Bytes {
         self.0
     }

@@ -1,5 +1,5 @@
-//! What the driver shares with the other tasks of its member: the inbox through which they reach it, and what it
-//! publishes.
+//! The state that the driver shares with the other tasks of its member: the inbox through which they reach it, and the
+//! status that it publishes.
 //!
 //! This module may use `storage` and the parts below it.
 mod compaction_hashes;

@@ -1,7 +1,8 @@
 //! The view that lets serializable reads proceed without the driver, on any thread and without a lock.
 //!
-//! The driver offers it when it pauses, and withdraws it before its next step. So the view is never behind an answer of
-//! this member, and writes need not copy what it shares with the state machine. Without readers nothing is offered.
+//! The driver publishes the view when it pauses, and withdraws it before its next step. So the view includes everything
+//! that this member has answered, and writes never have to copy data because the view shares it. If no reader has asked
+//! for a view, none is published.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,7 +19,7 @@ pub struct OfferedView {
 }
 
 impl OfferedView {
-    /// The published view, or `None` if the reader must ask the driver.
+    /// Returns the published view, or `None` if the reader must ask the driver.
     pub fn get(&self) -> Option<Arc<StateMachine>> {
         // Load before storing, so that readers on many cores do not all write to one cache line.
         if !self.is_wanted.load(Relaxed) {

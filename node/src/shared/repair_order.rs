@@ -1,4 +1,5 @@
-//! Tells a running member that it is to be repaired. `repair.rs` does that at its next start.
+//! Tells a running member that it must be repaired. The repair itself happens at the member's next start, in
+//! `upkeep/repair.rs`.
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,

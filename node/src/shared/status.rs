@@ -1,5 +1,5 @@
-//! What every task may know of its member without asking the driver. It has no keys and no values, and reading it takes
-//! no lock.
+//! The status of a member, which any task can read without asking the driver and without a lock. It contains no keys
+//! and no values of the store.
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
@@ -17,7 +17,7 @@ use detcd_core::{
 use super::{compaction_hashes::CompactionHashes, tokens::Issuer};
 use crate::long_work::fair_queue::FairQueue;
 
-/// What the driver published at the end of its last iteration.
+/// The state that the driver published at the end of its last iteration.
 struct Published {
     status: Status,
     cluster_version: Option<Arc<str>>,
@@ -92,12 +92,12 @@ impl Overview {
         self.shared.published.load().status
     }
 
-    /// The cluster version, once the members have agreed on one.
+    /// Returns the cluster version, once the members have agreed on one.
     pub fn cluster_version(&self) -> Option<Arc<str>> {
         self.shared.published.load().cluster_version.clone()
     }
 
-    /// The target version of the downgrade that is in progress, if there is one.
+    /// Returns the target version of the downgrade that is in progress, if there is one.
     pub fn downgrade_target(&self) -> Option<MinorVersion> {
         self.shared.published.load().downgrade?.target
     }
@@ -106,7 +106,7 @@ impl Overview {
         self.shared.published.load().membership.clone()
     }
 
-    /// The users and roles. They are at least as new as any answer or event that this member has sent.
+    /// Returns the users and roles. They are at least as new as any answer or event that this member has sent.
     pub fn auth(&self) -> Arc<Auth> {
         self.shared.auth.load_full()
     }
@@ -130,12 +130,12 @@ impl Overview {
         }
     }
 
-    /// Whether this member has known a leader since its start.
+    /// Returns whether this member has known a leader since its start.
     pub fn has_known_leader(&self) -> bool {
         self.shared.has_known_leader.load(Ordering::Relaxed)
     }
 
-    /// Whether this member has not yet applied all that it knew to be committed at its start.
+    /// Returns whether this member has not yet applied all that it knew to be committed at its start.
     pub fn is_replaying(&self) -> bool {
         !self.has_caught_up() && self.status().applied < self.committed_at_start()
     }
@@ -144,7 +144,7 @@ impl Overview {
         self.shared.at_start.committed
     }
 
-    /// Whether this member has been up to date at some time since its start.
+    /// Returns whether this member has been up to date at some time since its start.
     pub fn has_caught_up(&self) -> bool {
         self.auth_when_caught_up().is_some()
     }
@@ -157,13 +157,13 @@ impl Overview {
         self.shared.auth_when_caught_up.get_or_init(|| self.auth());
     }
 
-    /// Whether this member started without having seen an election, and has not caught up since. Its store may be
-    /// empty.
+    /// Returns whether this member started without having seen an election, and has not caught up since. Its store may
+    /// be empty.
     pub fn is_new(&self) -> bool {
         self.shared.at_start.term <= Term(1) && !self.has_caught_up()
     }
 
-    /// A number that this node has not used since its start.
+    /// Returns a number that this node has not used since its start.
     pub fn next_number(&self) -> u64 {
         self.shared.next_number.fetch_add(1, Ordering::Relaxed)
     }

@@ -157,12 +157,12 @@ impl File for MemoryFile {
     }
 }
 
-/// A snapshot after `index` puts.
+/// Returns a snapshot after `index` puts.
 pub fn snapshot(index: u64) -> Snapshot {
     snapshot_with((1..=index).map(|_| Bytes::from_static(b"value")))
 }
 
-/// A snapshot with these values, each under a key of its own.
+/// Returns a snapshot with these values, each under a key of its own.
 pub fn snapshot_with(values: impl IntoIterator<Item = Bytes>) -> Snapshot {
     let mut state_machine = StateMachine::default();
     for (index, value) in (1..).zip(values) {
@@ -180,7 +180,7 @@ pub fn snapshot_with(values: impl IntoIterator<Item = Bytes>) -> Snapshot {
     Snapshot(Box::new(state_machine))
 }
 
-/// The raft message with which a leader announces the snapshot of this index.
+/// Returns the raft message with which a leader announces the snapshot of this index.
 pub fn snapshot_message(index: u64) -> Message {
     let metadata = raftpb::SnapshotMetadata { index: Some(index), term: Some(1), ..Default::default() };
     let message = raftpb::Message {
@@ -293,7 +293,7 @@ pub fn directory() -> Arc<DirectoryId> {
     Arc::new(opened.expect("files in memory never wait").expect("there is room"))
 }
 
-/// A handle without a driver: inputs stay in the inbox.
+/// Returns a handle without a driver: inputs stay in the inbox.
 pub fn handle() -> Handle {
     let (term, none) = (Term(1), Index(0));
     let status = Status {

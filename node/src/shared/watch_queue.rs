@@ -39,12 +39,12 @@ impl WatchQueue {
         self.waker.wake();
     }
 
-    /// The number of waiting updates.
+    /// Returns the number of waiting updates.
     pub fn waiting(&self) -> usize {
         self.waiting.lock().updates.len()
     }
 
-    /// The number of events in the waiting updates.
+    /// Returns the number of events in the waiting updates.
     pub fn events(&self) -> usize {
         self.waiting.lock().events
     }

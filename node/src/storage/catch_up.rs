@@ -17,13 +17,13 @@ use futures::future::join;
 use super::wal::LogReader;
 use crate::{config::Config, error::Failure, long_work::background};
 
-/// What a start has applied before its replica exists.
+/// The results of applying the older part of the log at startup, before the replica exists.
 #[derive(Default)]
 pub struct CatchUp {
     /// See [`Recovered::settle_foreign_entries`].
     pub last_foreign: Option<Index>,
-    /// What was applied, for the probe. It is `None` unless the probe follows every entry, because it grows with the
-    /// log.
+    /// A record of the applied entries, for the host's event probe. It grows with the log, so it is `None` unless the
+    /// probe follows every entry.
     trace: Option<Trace>,
 }
 
@@ -105,7 +105,7 @@ impl CatchUp {
         }
     }
 
-    /// The events that report the recovery. For a probe that follows every entry, the first event describes the
+    /// Returns the events that report the recovery. For a probe that follows every entry, the first event describes the
     /// snapshot and the log as they were on disk, and the events from applying the entries follow.
     pub fn events(self, recovered: &Recovered) -> Vec<NodeEvent> {
         let Trace { mut events, entries: mut applied } = self.trace.unwrap_or_default();

@@ -44,11 +44,11 @@ use crate::{
 /// The number of its own runs (starts of the member) that a directory remembers. Once it has forgotten some, it can no
 /// longer tell that it is an older copy, so it accepts any run that a peer remembers for it.
 const RUNS_MAX: usize = 1_000;
-/// How many runs a directory remembers beyond [`RUNS_MAX`] while no quorum accepts it. If there are even more, it drops
-/// one from the middle of these extra runs, because no peer knows that one.
+/// The number of runs (starts of the member) that a directory remembers in addition to [`RUNS_MAX`] while no quorum
+/// accepts it. Beyond that, it drops a run from the middle of the additional ones, because no peer knows that run.
 const UNACCEPTED_RUNS_MAX: usize = 200;
 
-/// A data directory in one of its runs.
+/// The identity of a data directory: the directory's random id, and the random id of one run (one start of its member).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub directory: u64,
@@ -58,7 +58,7 @@ pub struct Identity {
 /// The last known identity of each member.
 pub type Identities = BTreeMap<MemberId, Identity>;
 
-/// The member that reports a list of identities, which includes its own.
+/// The peer that sent a list of [`Identities`]. The list includes that peer's own identity.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
     pub member: MemberId,
@@ -66,7 +66,7 @@ pub struct Sender {
     pub runs: Option<usize>,
 }
 
-/// How a directory came to be.
+/// The origin of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Beginning {
     /// The directory was created with a new cluster, whose store had this revision.
@@ -103,8 +103,8 @@ pub struct DirectoryId {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     content: Mutex<Content>,
-    /// This lock is held while the file is written, so that writes do not overlap. Its value is true after a failed
-    /// change, which may still have reached the file.
+    /// The lock that keeps writes of the file from overlapping. The flag inside is true if the last write failed, in
+    /// which case the file may have either the old or the new content.
     writing: tokio::sync::Mutex<bool>,
     /// The highest number of runs that each peer has reported. It need not be durable, because no connection outlasts
     /// this process.
@@ -114,7 +114,7 @@ pub struct DirectoryId {
     copied: Notify,
 }
 
-/// The file, if the data directory has one.
+/// Returns the path of `directory.json`, if the data directory has that file.
 pub async fn find(disk: &dyn Disk, data_dir: &Path) -> Result<Option<PathBuf>, Failure> {
     let path = file_in(data_dir);
     match disk.open(&path, Open::Read).await {
@@ -201,26 +201,26 @@ impl DirectoryId {
         Identity { directory: content.directory, run: *content.runs.last().expect("a run has begun") }
     }
 
-    /// The number of runs (starts of the member) that this directory remembers. Each start raises it, so it shows which
-    /// of two runs is the later one. That ends once the directory forgets old runs, but from then on it accepts any run
-    /// that a peer remembers anyway.
+    /// Returns the number of runs (starts of the member) that this directory remembers. Each start raises the number,
+    /// so peers can tell from it which of two runs is later. That stops working once the directory forgets old runs,
+    /// but from then on the directory accepts any run that a peer remembers anyway.
     pub fn runs(&self) -> usize {
         self.content.lock().runs.len()
     }
 
-    /// Whether `run` is one of this directory's runs, which are the starts of its member.
+    /// Returns whether `run` is one of this directory's runs, which are the starts of its member.
     pub fn knows_run(&self, run: u64) -> bool {
         let content = self.content.lock();
         content.forgot_runs || content.runs.contains(&run)
     }
 
-    /// Whether a quorum has exchanged raft messages with this directory, in this run or an earlier one.
+    /// Returns whether a quorum has exchanged raft messages with this directory, in this run or an earlier one.
     pub fn is_accepted(&self) -> bool {
         self.content.lock().accepted
     }
 
-    /// Whether this directory's member has run as etcd, and no quorum has accepted it since. No peer knows its identity
-    /// then.
+    /// Returns whether this directory's member has run as etcd, and no quorum has accepted it since. No peer knows its
+    /// identity then.
     pub fn is_just_from_etcd(&self) -> bool {
         let content = self.content.lock();
         content.from_etcd && !content.accepted
@@ -230,9 +230,9 @@ impl DirectoryId {
         self.change(|content| content.accepted = true).await
     }
 
-    /// Forgets the runs beyond `RUNS_MAX`. To be called only once a quorum has accepted this run for some time.
-    /// Otherwise an older copy that is refused and restarted again and again would forget runs too, and could then no
-    /// longer tell that it is an older copy.
+    /// Forgets the runs beyond `RUNS_MAX`. Call this only once a quorum has accepted this run for some time. Otherwise
+    /// an older copy that is refused and restarted again and again would forget runs too, and could then no longer tell
+    /// that it is an older copy.
     pub async fn forget_old_runs(&self) -> io::Result<()> {
         self.change(|content| {
             let old = content.runs.len().saturating_sub(RUNS_MAX);
@@ -246,7 +246,8 @@ impl DirectoryId {
         self.content.lock().confirmed
     }
 
-    /// Ends the confirmation, because another member's snapshot up to this index may be used from now on.
+    /// Marks the data as no longer confirmed by a comparison, because this member may now use a peer's snapshot with
+    /// this index.
     pub async fn take_copy(&self, index: Index) -> io::Result<()> {
         self.change(|content| {
             content.confirmed = false;
@@ -331,9 +332,9 @@ impl DirectoryId {
         Ok(true)
     }
 
-    /// The identities in `told` that the file lacks. A peer's new run counts only if that peer is the sender, because
-    /// what a sender says about the runs of others may be out of date. It does not count either if the message is a
-    /// delayed one from an earlier run of the sender.
+    /// Returns the identities in `told` that the file lacks. A peer's new run counts only if that peer is the sender,
+    /// because what a sender says about the runs of others may be out of date. It does not count either if the message
+    /// is a delayed one from an earlier run of the sender.
     fn news(&self, told: &Identities, sender: Option<Sender>) -> Identities {
         let current = sender.filter(|sender| {
             sender
@@ -363,8 +364,8 @@ impl DirectoryId {
         self.sync_dir().await
     }
 
-    /// Makes the file's name durable, which the previous process gave it by a rename. If that process failed to sync
-    /// the directory, a new sync helps only after the rename's source or target name has changed again. So this creates
+    /// Makes the rename durable by which the previous process put the file in place. If that process's directory sync
+    /// failed, another sync helps only after the source or target name of the rename has changed again. So this creates
     /// the temporary file before it syncs.
     async fn sync_name(&self) -> io::Result<()> {
         self.create_temporary().await?;

@@ -1,4 +1,4 @@
-//! What a member keeps on disk: the write-ahead log (WAL), and snapshots that replace its beginning.
+//! The files that a member keeps on disk: the write-ahead log (WAL), and snapshots that replace its beginning.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -82,8 +82,8 @@ pub struct WriteResult {
     pub obsolete: Vec<(u64, PathBuf)>,
 }
 
-/// Whether the member has a WAL. Fails if the WAL was lost, which is the case if the data directory has an id file but
-/// no WAL, because that file is created only after the WAL. Also fails if the id file is damaged. That is checked now,
+/// Returns whether the member has a WAL. Fails if the data directory has an id file but no WAL: the id file is created
+/// after the WAL, so the WAL must have been lost. Also fails if the id file is damaged, so that the damage is found
 /// before opening the WAL changes anything on disk.
 pub async fn exists(config: &Config, disk: &dyn Disk) -> Result<bool, Failure> {
     if !segments(disk, &config.wal_dir()).await?.is_empty() {
@@ -115,8 +115,8 @@ impl Storage {
         Ok(Storage { wal, snapshots })
     }
 
-    /// Recovers the newest snapshot that the log confirms, and the log after it. Of a long log only the end is
-    /// returned, and the snapshot then includes the entries before.
+    /// Recovers the newest snapshot that the log confirms, and the log after it. If the log is long, its older entries
+    /// are applied to the snapshot, and only the remaining entries are returned.
     pub async fn open(
         config: &Config,
         disk: Arc<dyn Disk>,
@@ -179,12 +179,12 @@ impl Storage {
         self.wal.sync_timer = Some(SyncTimer { clock, metrics });
     }
 
-    /// The directory of snapshots, for the tasks that write or receive one.
+    /// Returns the directory of snapshots, for the tasks that write or receive one.
     pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
-    /// Bytes of log that a restart would have to read.
+    /// Returns the number of bytes of log that a restart would have to read.
     pub fn log_bytes(&self) -> u64 {
         self.wal.bytes_since_snapshot()
     }
@@ -195,8 +195,8 @@ impl Storage {
     /// After an error the content of the disk is unknown, and the member must stop.
     pub async fn append(&mut self, batches: &[Persist]) -> Result<WriteResult, Failure> {
         let mut result = WriteResult::default();
-        // A batch with a snapshot record ends a write, because its record must be durable before the next one is
-        // written.
+        // Split the write after each batch with a snapshot record, because that record must be durable before the next
+        // one is written.
         for batches in batches.split_inclusive(|batch| batch.snapshot.is_some()) {
             let segment = self.wal.append(batches).await.map_err(|error| self.log_write(error))?;
             result.add_segment(segment);

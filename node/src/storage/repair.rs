@@ -59,13 +59,13 @@ pub async fn is_ordered(config: &Config, disk: &dyn Disk) -> Result<bool, Failur
     }
 }
 
-/// The time of the last attempt at a repair, since the Unix epoch.
+/// Returns the time of the last attempt at a repair, since the Unix epoch.
 pub async fn last_attempt(config: &Config, disk: &dyn Disk) -> Option<Duration> {
     let bytes = read_whole(&*disk.open(&member_dir(config).join(LAST), Open::Read).await.ok()?).await.ok()?;
     str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
 }
 
-/// Whether a repair could fix this failure, which is the case if it concerns the snapshot in use.
+/// Returns whether a repair could fix this failure, which is the case if it concerns the snapshot in use.
 pub fn is_repairable(failure: &Failure) -> bool {
     matches!(failure, Failure::DamagedFile { path, .. } | Failure::Disk { action: "read", path, .. } if is_snapshot(path))
 }
@@ -102,12 +102,12 @@ impl RepairTarget {
         &self.snapshots
     }
 
-    /// The index after which the log begins. An older snapshot is of no use.
+    /// Returns the index after which the log begins. An older snapshot is of no use.
     pub fn log_start(&self) -> Index {
         self.log.start.index
     }
 
-    /// The peer URLs of all members that the log knows, including this one.
+    /// Returns the peer URLs of all members that the log knows, including this one.
     pub fn peer_urls(&self) -> BTreeSet<String> {
         self.log.start.peer_urls(&self.log.outline_until(self.log.recovered.last()))
     }

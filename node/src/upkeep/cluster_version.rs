@@ -44,15 +44,15 @@ pub async fn keep_up_to_date(host: Host, handle: Handle) {
     }
 }
 
-/// The lowest version of all members. `None` if one of them does not answer.
+/// Returns the lowest version of all members. Returns `None` if one of them does not answer.
 async fn lowest_version(host: &Host, handle: &Handle, own: MinorVersion) -> Option<MinorVersion> {
     let answers = ask_others(host, handle, VERSION_PATH).await?;
     let versions: Option<Vec<_>> = answers.iter().map(parse).collect();
     Some(versions?.into_iter().fold(own, MinorVersion::min))
 }
 
-/// Whether every member can apply entries about downgrades. One that cannot would stop, and stop again after each
-/// restart.
+/// Returns whether every member can apply entries about downgrades. One that cannot would stop, and stop again after
+/// each restart.
 pub async fn all_know_downgrades(host: &Host, overview: &Overview) -> bool {
     ask_others(host, overview, DOWNGRADE_PATH).await.is_some()
 }

@@ -12,7 +12,7 @@ use crate::{config::Retention, runtime::host::Host, shared::inbox::Handle};
 
 /// The longest time between two compactions, if history is kept for a time.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// Time between two compactions, if a number of revisions is kept.
+/// The time between two compactions, if a number of revisions is kept.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 /// Samples of the revision in each interval, if history is kept for a time. A failed compaction is tried again at the
 /// next sample.

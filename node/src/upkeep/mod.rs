@@ -1,5 +1,5 @@
-//! What a member does without a client's request: compactions, checks of its data, repairs, alarms and the cluster
-//! version.
+//! The work that a member does without a client's request: compactions, checks of its data, repairs, alarms, and
+//! updates of the cluster version.
 //!
 //! This module may use `peers` and the parts below it.
 pub(crate) mod cluster_version;

@@ -99,7 +99,8 @@ fn judge_owner(config: &Config, survey: &Survey, cluster: ClusterId, own: Option
     }
 }
 
-/// A member refuses to start if its cluster has more learners than its flags allow.
+/// Checks that the cluster has no more learners than the flags allow, because the member would otherwise refuse to
+/// start.
 fn judge_learners(config: &Config, membership: &Membership) -> Option<Finding> {
     let learners = membership.members().filter(|member| member.is_learner).count();
     let limit = config.learners_max;
@@ -142,7 +143,7 @@ fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_p
     findings
 }
 
-/// The cluster's id and members, as listed by the first member that answers.
+/// Returns the cluster's id and members, as listed by the first member that answers.
 async fn find_members(config: &Config, host: &Host) -> Result<(ClusterId, Membership), String> {
     let mut urls: Vec<_> = config.advertise_peer_urls.iter().collect();
     let listed = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);

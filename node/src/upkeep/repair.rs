@@ -60,7 +60,8 @@ pub async fn open(
     Storage::open(config, host.disk.clone(), catch_up).await
 }
 
-/// Sets who may order the next repair of a member that is starting.
+/// Decides at startup which repair orders this member accepts: none with `--force-new-cluster`, and automatic ones only
+/// with `--auto-repair` and once [`AUTOMATIC_PAUSE`] has passed since the last attempt.
 pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
     if config.force_new_cluster {
         order.forbid();
@@ -130,8 +131,8 @@ async fn fetch(
     }
 }
 
-/// Whether the source's data can be trusted: a quorum has the same data, or all other voters do. Otherwise wrong data
-/// could gain a quorum.
+/// Returns whether the source's data can be trusted: a quorum has the same data, or all other voters do. Otherwise
+/// wrong data could gain a quorum.
 async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapshot) -> bool {
     let copy::Asker { host, config, ids, .. } = asker;
     let (store, membership) = (snapshot.0.store.clone(), &snapshot.0.membership);

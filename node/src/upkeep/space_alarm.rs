@@ -21,9 +21,9 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Memory counts as permanently in use if the process has used it at this many consecutive checks.
+/// The number of consecutive checks at which memory must be in use before it counts as permanently used.
 const LASTING_CHECKS: usize = 300;
-/// Bytes of memory that the trees of the store need for a record, beyond what the quota counts.
+/// The number of bytes of memory that the trees of the store need for a record, beyond what the quota counts.
 const TREE_BYTES: u64 = 16;
 
 pub async fn watch(config: Config, host: Host, handle: Handle) {
@@ -92,8 +92,8 @@ impl MemoryNeeds {
     /// eighth is left for the operator's requests and for buffers.
     fn shortage(&mut self, memory: &Memory, stored: u64, records: u64, has_peers: bool) -> Option<String> {
         let Memory { used, max, ref limit } = *memory;
-        // Add a quarter, because jemalloc rounds an allocation up by less than that. Versions of keys that share a
-        // value in memory now each get their own copy when they are loaded.
+        // Add a quarter as an upper bound for jemalloc's rounding of allocations. Loading gives each version of a key
+        // its own copy of its value, even if the versions share that value in memory now.
         let data = stored + stored / 4 + records * TREE_BYTES;
         if self.beside_data.len() == LASTING_CHECKS {
             self.beside_data.pop_front();

@@ -30,7 +30,7 @@ impl Values {
         Ok(AuthConfig { tokens, bcrypt_cost: self.bcrypt_cost()?, trusts_certificates })
     }
 
-    /// The value of `--bcrypt-cost`. As in etcd, a cost outside bcrypt's range is replaced by the default.
+    /// Returns the value of `--bcrypt-cost`. As in etcd, a cost outside bcrypt's range is replaced by the default.
     fn bcrypt_cost(&mut self) -> Result<u32> {
         match self.number("bcrypt-cost", 0, u64::MAX)? {
             cost @ 4..=31 => Ok(cost as u32),

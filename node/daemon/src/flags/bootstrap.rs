@@ -90,7 +90,7 @@ impl Values {
     }
 }
 
-/// This member as `--initial-cluster` lists it.
+/// Formats this member's name and peer URLs in the syntax of `--initial-cluster`.
 pub fn own_entry(config: &Config) -> String {
     Vec::from_iter(config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name))).join(",")
 }

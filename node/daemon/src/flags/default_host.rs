@@ -1,11 +1,11 @@
-//! The address that a member advertises if it listens on all addresses and names none.
+//! Chooses the address to advertise when a member listens on all addresses and no advertised URL is given.
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 /// No network has this address (RFC 5737), so only the default route leads there.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 
-/// The URLs to advertise, as in etcd's `UpdateDefaultClusterFromName`. If the member's first listen URL has the address
-/// `0.0.0.0`, and `advertised` is just the flag's default, the machine's own address is advertised instead.
+/// Returns the URLs to advertise, as in etcd's `UpdateDefaultClusterFromName`. If the member's first listen URL has the
+/// address `0.0.0.0`, and `advertised` is just the flag's default, the machine's own address is advertised instead.
 pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> Vec<String> {
     let port = listen.first().and_then(|url| url.split_once("://0.0.0.0:")).map(|(_, port)| port);
     match port.filter(|_| advertised == [default]).and_then(|port| Some((own_address()?, port))) {
@@ -14,7 +14,7 @@ pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> 
     }
 }
 
-/// The machine's own address on its default IPv4 route.
+/// Returns the machine's own address on its default IPv4 route.
 fn own_address() -> Option<IpAddr> {
     // This only chooses the route, and sends nothing.
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;

@@ -5,7 +5,8 @@ use detcd_node::config::{self, parse_switch};
 
 use super::{Result, values::Values};
 
-/// The gates that each set all features of one stage, apart from those that are named explicitly.
+/// The feature gates that switch all features of one stage at once, each with its stage. They do not affect a feature
+/// that is set by name.
 const STAGES: [(&str, &str); 2] = [("AllAlpha", "ALPHA"), ("AllBeta", "BETA")];
 
 struct Feature {
@@ -23,7 +24,7 @@ const fn implemented(name: &'static str, former: &'static str) -> Feature {
     Feature { name, stage: "ALPHA", default: false, former: Some(former), is_fixed: false }
 }
 
-/// A feature that concerns a part of etcd that detcd does not have.
+/// Describes a feature whose gate has no effect, because it concerns a part of etcd that detcd does not have.
 const fn without_effect(name: &'static str, stage: &'static str, default: bool) -> Feature {
     Feature { name, stage, default, former: None, is_fixed: false }
 }
@@ -40,7 +41,8 @@ const FEATURES: &[Feature] = &[
 ];
 
 impl Values {
-    /// The state of each feature. It is set by `--feature-gates`, or by the flag that the feature had before etcd 3.6.
+    /// Returns the state of each feature. It is set by `--feature-gates`, or by the flag that the feature had before
+    /// etcd 3.6.
     pub fn features(&self) -> Result<Vec<config::Feature>> {
         let gates = self.gates()?;
         let state = |feature: &Feature| {

@@ -9,7 +9,7 @@ use super::{
     yaml::{self, Node},
 };
 
-/// The sections of the file, each with the prefix that turns its keys into the names of flags.
+/// The sections of the file, each with a prefix. The prefix followed by a key of that section gives the name of a flag.
 const SECTIONS: [(&str, &str); 7] = [
     ("client-transport-security", ""),
     ("peer-transport-security", "peer-"),

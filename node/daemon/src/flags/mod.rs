@@ -41,7 +41,7 @@ pub struct Flags {
     pub bootstrap: Bootstrap,
     pub tls: TlsFlags,
     pub log: LogOptions,
-    /// Threads that serve clients' connections; 0 if the node's own thread does.
+    /// The number of threads that serve clients' connections; 0 if the node's own thread does.
     pub connection_threads: usize,
     /// The options of the flight recorder, or `None` if nothing is recorded.
     pub flight: Option<FlightOptions>,
@@ -51,7 +51,7 @@ pub struct Flags {
     pub warnings: Vec<String>,
 }
 
-/// What the command line requests.
+/// The action that the command line asks for.
 #[derive(Debug)]
 pub enum Request {
     Run(Box<Flags>),
@@ -111,10 +111,10 @@ fn flag(arg: &str, rest: &mut dyn Iterator<Item = Result<String>>) -> Result<Set
     Ok(Setting { name: name.to_owned(), value, shown: format!("--{name}") })
 }
 
-/// The setting of an environment variable, unless it is empty or not meant for etcd.
+/// Returns the setting of an environment variable, unless it is empty or not meant for etcd.
 fn variable(key: String, value: String) -> Option<Setting> {
     let own = key.strip_prefix("ETCD_")?;
-    // etcd looks only for names in capitals.
+    // etcd recognises only variables whose names are in upper case.
     let is_spelt_so = own.chars().all(|char| char.is_ascii_uppercase() || char.is_ascii_digit() || char == '_');
     let name = if is_spelt_so { own.to_lowercase().replace('_', "-") } else { key.clone() };
     (!value.is_empty()).then_some(Setting { name, value, shown: key })
@@ -154,8 +154,8 @@ fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
     Ok(values)
 }
 
-/// The error for an argument that is not a flag. `last` is the flag before it. If that is a boolean flag, the argument
-/// may have been meant as its value.
+/// Returns the error for an argument that is not a flag. `last` is the flag before it. If that is a boolean flag, the
+/// argument may have been meant as its value.
 fn not_a_flag(arg: &str, last: Option<&str>) -> String {
     match last.and_then(|last| find(canonical(last))) {
         Some(Flag { name, kind: Kind::Switch, .. }) if ["true", "false"].contains(&arg) => {

@@ -116,7 +116,7 @@ impl Values {
         Ok(None)
     }
 
-    /// The number of threads for connections. The default is half of the cores, if there are at least four.
+    /// Returns the number of threads for connections. The default is half of the cores, if there are at least four.
     fn connection_threads(&self) -> Result<usize> {
         if self.is_given("connection-threads") {
             return Ok(self.number("connection-threads", 0, 64)? as usize);
@@ -143,7 +143,7 @@ impl Values {
         Ok(())
     }
 
-    /// The value of `--host-whitelist`. As in etcd, an empty flag allows no host, and an empty setting in the
+    /// Returns the value of `--host-whitelist`. As in etcd, an empty flag allows no host, and an empty setting in the
     /// configuration file allows every host.
     fn allowed_hosts(&self) -> Vec<String> {
         let name = "host-whitelist";
@@ -153,7 +153,7 @@ impl Values {
         }
     }
 
-    /// The value of `--cors`. An origin must have no path, because browsers send none.
+    /// Returns the value of `--cors`. An origin must have no path, because browsers send none.
     fn allowed_origins(&self) -> Result<Vec<String>> {
         let origins = self.list("cors");
         let is_site = |text: &str| {
@@ -180,7 +180,8 @@ impl Values {
         Ok((heartbeat, election))
     }
 
-    /// The URLs to advertise. `listen` is the flag with the URLs on which the member listens for the same callers.
+    /// Returns the URLs to advertise, from the flag `name`. `listen` is the name of the matching flag with the URLs to
+    /// listen on.
     fn advertised(&self, name: &str, listen: &str) -> Result<Vec<String>> {
         let default = find(name).expect("the flag is in the table").default;
         Ok(default_host::advertised(self.urls(name)?, default, &self.urls(listen)?))
@@ -199,7 +200,8 @@ impl Values {
         Ok(bytes)
     }
 
-    /// The interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is 100 ms.
+    /// Returns the interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is
+    /// 100 ms.
     fn watch_progress_ms(&self) -> Result<u64> {
         let ms = self.time("watch-progress-notify-interval")?;
         Ok(if ms == 0 { limits::WATCH_PROGRESS_MS } else { ms.max(100) })
@@ -279,13 +281,13 @@ impl Values {
         }
     }
 
-    /// A number of files to keep. As in etcd, 0 keeps all.
+    /// Returns the value of a flag that sets how many files to keep. As in etcd, 0 keeps all.
     fn kept(&self, name: &str) -> Result<usize> {
         Ok(self.number(name, 0, u64::MAX)? as usize)
     }
 
-    /// The value of `--snapshot-count`. `None` if the flag is not given, or is 0. The size of the log then decides when
-    /// a checkpoint is due.
+    /// Returns the value of `--snapshot-count`. Returns `None` if the flag is not given, or is 0. The size of the log
+    /// then decides when a checkpoint is due.
     fn checkpoint_entries(&self) -> Result<Option<u64>> {
         let given = self.is_given("snapshot-count");
         Ok(given.then(|| self.number("snapshot-count", 0, u64::MAX)).transpose()?.filter(|count| *count > 0))

@@ -22,7 +22,8 @@ struct Names {
     auto: &'static str,
 }
 
-/// The longest life of a self-signed certificate. A greater `--self-signed-cert-validity` means this.
+/// The longest validity of a self-signed certificate, in years. A larger `--self-signed-cert-validity` is capped at
+/// this.
 const YEARS_MAX: u64 = 100;
 const METRICS: &str = "listen-metrics-urls";
 const CLIENT: Names = Names {

@@ -96,19 +96,19 @@ pub fn find(name: &str) -> Option<Unsupported> {
 }
 
 impl Unsupported {
-    /// Whether this is a boolean flag, which means true without a value.
+    /// Returns whether this is a boolean flag, which means true without a value.
     pub fn is_switch(self) -> bool {
         ["true", "false"].contains(&self.default)
     }
 
-    /// The warning that the flag has no effect, unless `value` is its default. `shown` is the flag as the operator
-    /// wrote it.
+    /// Returns the warning that the flag has no effect, unless `value` is its default. `shown` is the flag as the
+    /// operator wrote it.
     pub fn warning(self, shown: &str, value: &str) -> Option<String> {
         (value != self.default).then(|| format!("{shown}={value} has no effect"))
     }
 }
 
-/// The list for `--help`, by subject.
+/// Returns the list for `--help`, by subject.
 pub fn help() -> String {
     let subjects: String = SUBJECTS.iter().map(Subject::help).collect();
     format!("Without effect. These flags of etcd are accepted and ignored, with a warning:\n{subjects}")

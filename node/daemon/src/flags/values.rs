@@ -32,7 +32,7 @@ pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
 }
 
-/// What to do about a name that no flag has.
+/// Returns the advice for an unknown flag: a flag with a similar name, or else a pointer to `--help`.
 pub fn advice_for_unknown(name: &str) -> String {
     const MISTAKES_MAX: usize = 2;
     let near = FLAGS.iter().map(|flag| (strsim::osa_distance(&name.replace('_', "-"), flag.name), flag.name)).min();
@@ -42,7 +42,7 @@ pub fn advice_for_unknown(name: &str) -> String {
     }
 }
 
-/// Whether this is a boolean flag, which means true without a value. `None` if etcd has no such flag.
+/// Returns whether this is a boolean flag, which means true without a value. Returns `None` if etcd has no such flag.
 pub fn is_switch(name: &str) -> Option<bool> {
     match find(name) {
         Some(flag) => Some(flag.kind == Kind::Switch),
@@ -71,7 +71,7 @@ const ONCE_EXPERIMENTAL: [&str; 17] = [
     "watch-progress-notify-interval",
 ];
 
-/// The current name of a flag.
+/// Returns the current name of a flag.
 pub fn canonical(name: &str) -> &str {
     name.strip_prefix("experimental-").filter(|name| ONCE_EXPERIMENTAL.contains(name)).unwrap_or(name)
 }
@@ -129,13 +129,13 @@ impl Values {
         self.given.get(name).map_or(flag.default, |given| &given.value).to_owned()
     }
 
-    /// The flag as the operator wrote it.
+    /// Returns the flag's name as the operator wrote it.
     pub fn shown(&self, name: &str) -> String {
         self.given.get(name).map_or_else(|| format!("--{name}"), |given| given.shown.clone())
     }
 
-    /// A flag's value as an integer. Go rejects `08` as an invalid octal number, but it can only mean 8, so it is
-    /// accepted.
+    /// Returns a flag's value as an integer. Go rejects `08` as an invalid octal number, but it can only mean 8, so it
+    /// is accepted.
     pub fn integer(&self, name: &str) -> Option<i128> {
         let text = self.text(name);
         parse_integer(&text).or_else(|| text.parse().ok())
@@ -153,7 +153,7 @@ impl Values {
         parse_switch(&text).ok_or_else(|| format!("{}={text:?} is neither true nor false", self.shown(name)))
     }
 
-    /// A flag's URLs. As in etcd, they are sorted and without duplicates, and an empty value means the default.
+    /// Returns a flag's URLs. As in etcd, they are sorted and without duplicates, and an empty value means the default.
     pub fn urls(&self, name: &str) -> Result<Vec<String>> {
         let text = self.text(name);
         let text = if text.is_empty() { find(name).expect("the flag is in the table").default } else { &text };
@@ -164,13 +164,13 @@ impl Values {
         }
     }
 
-    /// A flag's value as a comma-separated list.
+    /// Returns a flag's value as a comma-separated list.
     pub fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name);
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// A duration in milliseconds. For each flag of etcd, a negative one means the same as 0.
+    /// Returns a flag's duration in milliseconds. For every flag of etcd, a negative duration means the same as 0.
     pub fn time(&self, name: &str) -> Result<u64> {
         let text = self.text(name);
         let ms = text.strip_prefix('-').map_or_else(|| parse_duration(&text), |rest| parse_duration(rest).map(|_| 0));

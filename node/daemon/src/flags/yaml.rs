@@ -10,7 +10,8 @@ use super::Result;
 /// The deepest nesting that is accepted. A configuration file needs only three levels.
 const DEPTH_MAX: usize = 32;
 
-/// A node of the document. An alias shares the node that it refers to, so no file can take much memory.
+/// A node of the YAML document. An alias shares the node that it refers to instead of copying it, so aliases cannot
+/// make a small file take a lot of memory.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
     Null,
@@ -22,7 +23,7 @@ pub enum Node {
 }
 
 impl Node {
-    /// A scalar as it was written.
+    /// Returns the text of a scalar, as it was written.
     pub fn text(&self) -> Option<&str> {
         match self {
             Node::Plain(text) | Node::Text(text) => Some(text),
@@ -39,7 +40,7 @@ impl Node {
         }
     }
 
-    /// The node as an integer. Whole floats count too, because Helm writes large numbers as `8.589934592e+09`.
+    /// Returns the node as an integer. Whole floats count too, because Helm writes large numbers as `8.589934592e+09`.
     pub fn integer(&self) -> Option<i128> {
         let Node::Plain(text) = self else { return None };
         let text = text.replace('_', "");
@@ -48,7 +49,7 @@ impl Node {
     }
 }
 
-/// The first document. An empty file has [`Node::Null`].
+/// Parses the first YAML document in the file. An empty file gives [`Node::Null`].
 pub fn parse(bytes: &[u8]) -> Result<Node> {
     let text = decode(bytes).ok_or("it is neither UTF-8 nor UTF-16")?;
     let events = Parser::new_from_str(text.trim_start_matches('\u{feff}')).map(|parsed| match parsed {

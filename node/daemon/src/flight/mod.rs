@@ -70,7 +70,7 @@ pub struct Recordings {
 }
 
 impl Recordings {
-    /// Starts the recorder. To be called on the thread that runs the node.
+    /// Starts the recorder. Call this on the thread that runs the node.
     pub fn start(options: &FlightOptions, clock: Arc<dyn Clock>) -> Result<Recordings, String> {
         let FlightOptions { dir, bytes, has_values } = options;
         let mask = (!has_values).then(|| Mask(host::secret()));

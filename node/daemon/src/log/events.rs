@@ -83,7 +83,7 @@ impl Probe for EventLog {
     }
 }
 
-/// What this member knows of the leader and of the voters.
+/// This member's knowledge of the leader and the voters, which is used to report a missing quorum.
 #[derive(Default)]
 struct Quorum {
     voters: BTreeSet<u64>,

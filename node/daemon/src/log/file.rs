@@ -21,10 +21,10 @@ pub struct Rotation {
     /// The size limit of a file, in megabytes; 0 means 100.
     #[serde(rename = "maxsize")]
     megabytes: u64,
-    /// Days after which an old file is removed; 0 means never.
+    /// The number of days after which an old file is removed; 0 means never.
     #[serde(rename = "maxage", deserialize_with = "limit")]
     days: u64,
-    /// Old files to keep; 0 means all.
+    /// The number of old files to keep; 0 means all.
     #[serde(rename = "maxbackups", deserialize_with = "limit")]
     files: usize,
     compress: bool,
@@ -87,7 +87,7 @@ impl LogFile {
         std::thread::Builder::new().spawn(work).map(drop)
     }
 
-    /// The name of a rotated file: `detcd.log` becomes `detcd-2026-11-23T04-05-06.007.log`.
+    /// Returns the name of a rotated file: `detcd.log` becomes `detcd-2026-11-23T04-05-06.007.log`.
     fn old_name(&self, time: SystemTime) -> PathBuf {
         let (date, [hour, minute, second], micros) = utc(time);
         let (stem, extension) = parts(&self.path);
@@ -95,7 +95,7 @@ impl LogFile {
         self.path.with_file_name(format!("{stem}-{date}T{hour:02}-{minute:02}-{second:02}.{millis:03}{extension}"))
     }
 
-    /// The old files that are too many or too old.
+    /// Returns the old files that are too many or too old.
     fn surplus(&self, rotation: Rotation) -> io::Result<Vec<PathBuf>> {
         let (stem, extension) = parts(&self.path);
         let is_old = |path: &Path| {
@@ -141,7 +141,7 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// The name of a file before and after its last dot.
+/// Splits a file name at its last dot.
 fn parts(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = path.extension().map(|extension| format!(".{}", text(Some(extension)))).unwrap_or_default();

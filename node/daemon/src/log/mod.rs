@@ -38,7 +38,7 @@ pub struct LogOptions {
     pub rotation: Option<Rotation>,
 }
 
-/// Where log lines go.
+/// A destination for log lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     Stderr,
@@ -52,7 +52,7 @@ impl Default for LogOptions {
     }
 }
 
-/// Fails if a log file cannot be opened.
+/// Opens the outputs and installs the global logger. Fails if a log file cannot be opened.
 pub fn start(options: &LogOptions) -> Result<(), String> {
     let open = |output: &Output| -> Result<Box<dyn Write + Send>, String> {
         Ok(match output {
@@ -164,13 +164,13 @@ impl Visit for Fields {
     }
 }
 
-/// The current time in UTC with microseconds, such as `2026-11-23T04:05:06.000007Z`.
+/// Returns the current time in UTC with microseconds, such as `2026-11-23T04:05:06.000007Z`.
 fn timestamp() -> String {
     let (date, [hour, minute, second], micros) = utc(SystemTime::now());
     format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
 }
 
-/// The date, the time and the microseconds of a moment in UTC.
+/// Returns the date, the time and the microseconds of a moment in UTC.
 fn utc(time: SystemTime) -> (String, [u64; 3], u32) {
     let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let seconds = time.as_secs();
@@ -179,7 +179,8 @@ fn utc(time: SystemTime) -> (String, [u64; 3], u32) {
     (format!("{year:04}-{month:02}-{day:02}"), clock, time.subsec_micros())
 }
 
-/// The date of a day since 1970. It counts in eras of 400 years that begin on the first of March.
+/// Converts a number of days since 1970 to year, month and day. The calculation uses eras of 400 years that begin on
+/// the first of March.
 fn civil(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);

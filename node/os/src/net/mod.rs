@@ -23,7 +23,7 @@ pub struct Sockets {
     limit: ConnectionLimit,
     /// Whether clients' connections are served by threads other than the one that accepts them.
     moves_clients: bool,
-    /// Time that the machine of a peer has to accept a connection.
+    /// The time that the machine of a peer has to accept a connection.
     connect_timeout: Duration,
 }
 
@@ -108,8 +108,8 @@ async fn resolve(address: &str) -> io::Result<SocketAddr> {
     preferred(tcp::resolve(&unescape_zone(address)).await?.into_iter())
 }
 
-/// The address to take if a name has several. As in etcd, IPv4 comes first, because clients expect `localhost` at
-/// 127.0.0.1.
+/// Returns the address to take if a name has several. As in etcd, IPv4 comes first, because clients expect `localhost`
+/// at 127.0.0.1.
 fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAddr> {
     let first = addresses.min_by_key(|address| address.is_ipv6());
     first.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))

@@ -70,8 +70,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// The name to show for this frame. A short name such as `poll<T>` gets its file appended, because line tables have
-    /// only short names, and pprof merges functions with the same name.
+    /// Returns the name to show for this frame. A short name such as `poll<T>` gets its file appended, because line
+    /// tables have only short names, and pprof merges functions with the same name.
     fn name(&self) -> String {
         let short = self.function.split('<').next().unwrap_or_default();
         if short.is_empty() || short.contains("::") || self.file.is_empty() {

@@ -62,8 +62,8 @@ pub fn profile() -> io::Result<Vec<u8>> {
     Ok(writer.finish())
 }
 
-/// Whether a frame belongs to the allocator. It checks both the file and the name, because inlined functions may have
-/// only their short names, and a release build has no file names.
+/// Returns whether a frame belongs to the allocator. It checks both the file and the name, because inlined functions
+/// may have only their short names, and a release build has no file names.
 fn is_allocator(frame: &Frame) -> bool {
     let name = frame.function.trim_start_matches('<');
     ["jemalloc", "/library/alloc/", "/library/core/"].iter().any(|part| frame.file.contains(part))
@@ -82,7 +82,7 @@ unsafe fn control<T>(option: &CStr, mut value: T) -> io::Result<()> {
     }
 }
 
-/// Each stack, with the estimated number and bytes of all its allocations.
+/// Returns each stack, with the estimated number and bytes of all its allocations.
 fn samples(text: &str) -> Vec<(Vec<usize>, [i64; 2])> {
     let interval = text.lines().next().and_then(|line| line.strip_prefix("heap_v2/")?.parse::<f64>().ok());
     let sample = |block: &str| {
@@ -98,7 +98,7 @@ fn samples(text: &str) -> Vec<(Vec<usize>, [i64; 2])> {
     text.split("\n@").skip(1).filter_map(sample).collect()
 }
 
-/// The frames at an address. There are several if functions were inlined.
+/// Returns the frames at an address. There are several if functions were inlined.
 fn frames_at(address: usize) -> Vec<Frame> {
     let mut frames = Vec::new();
     backtrace::resolve(address as *mut c_void, |symbol| {

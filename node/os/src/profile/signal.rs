@@ -1,7 +1,7 @@
 //! Keeps `SIGPROF`, the signal of the CPU profiler, away from code that walks a stack.
 //!
-//! The handler of that signal walks the stack of the thread that it has interrupted. libgcc and the dynamic linker may
-//! take a lock for a walk, so a thread that is interrupted in a walk of its own would wait for itself.
+//! The signal handler walks the stack of the thread that it has interrupted. libgcc and the dynamic linker may take a
+//! lock during a stack walk. So a thread would deadlock if the signal arrived while it was already walking its stack.
 use std::{mem::zeroed, ptr::null_mut};
 
 /// Does the work while `SIGPROF` is blocked for this thread. It does not allocate.

@@ -22,7 +22,7 @@ unsafe extern "C" {
     fn detcd_search(name: *const c_char, kind: c_int, answer: *mut u8, room: c_int, error: *mut c_int) -> c_int;
 }
 
-/// The priority and the `host:port` of each SRV record of a name, in that order.
+/// Returns the priority and the `host:port` of each SRV record of a name, in that order.
 pub async fn services(name: &str) -> io::Result<Vec<(u16, String)>> {
     let mut found = records(name, TYPE::SRV, |record| match record {
         RData::SRV(service) => Some((service.priority, format!("{}:{}", service.target, service.port))),
@@ -33,7 +33,7 @@ pub async fn services(name: &str) -> io::Result<Vec<(u16, String)>> {
     Ok(found)
 }
 
-/// The names in all PTR records of an address. `getnameinfo` gives only the first.
+/// Returns the names in all PTR records of an address. `getnameinfo` gives only the first.
 pub async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
     records(&reverse_name(address), TYPE::PTR, |record| match record {
         RData::PTR(name) => Some(name.to_string()),
@@ -42,7 +42,7 @@ pub async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
     .await
 }
 
-/// The name that has the PTR records of an address (RFC 1035, 3.5; RFC 3596, 2.5).
+/// Returns the name that has the PTR records of an address (RFC 1035, 3.5; RFC 3596, 2.5).
 fn reverse_name(address: IpAddr) -> String {
     match address {
         IpAddr::V4(ip) => ip.octets().iter().fold("in-addr.arpa.".into(), |rest, byte| format!("{byte}.{rest}")),

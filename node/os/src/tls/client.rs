@@ -10,7 +10,7 @@ use super::{
     self_signed::AcceptAnyServer, server_name, verify::Verifier,
 };
 
-/// Where Debian, Fedora, SUSE and Alpine keep the CAs that the machine trusts.
+/// The files in which Debian, Fedora, SUSE and Alpine keep the CAs that the machine trusts.
 const BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -70,7 +70,8 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// The CAs that the machine trusts. As in Go, they come from one bundle file and from all files in some directories.
+/// Returns the CAs that the machine trusts. As in Go, they come from one bundle file and from all files in some
+/// directories.
 fn authorities_of_machine() -> Result<Vec<CertificateDer<'static>>> {
     let mut all = bundle().map(|file| pem::certificates(&file)).transpose()?.unwrap_or_default();
     let directories = env::var_os("SSL_CERT_DIR").filter(|list| !list.is_empty()).unwrap_or_else(|| DIRECTORIES.into());

@@ -112,7 +112,7 @@ impl Handshakes {
         assert!(self.in_progress.len() <= self.bounds.in_progress);
     }
 
-    /// The connection, if its handshake succeeded.
+    /// Handles the outcome of a handshake. Returns the connection if the handshake succeeded.
     fn end(&mut self, outcome: Result<Outcome, JoinError>) -> Option<(Io, Origin)> {
         // An error means that the task was canceled. `cancel_oldest` has logged that.
         let Outcome { number, from, result } = outcome.ok()?;
@@ -285,7 +285,7 @@ async fn send_all(connection: &mut ServerConnection, mut stream: &Socket) -> io:
 /// Limits the rate of log lines: a burst, then one line per interval.
 struct LogLimit {
     left: u32,
-    /// The time up to which new lines have been credited to `left`.
+    /// The time up to which the allowance in `left` has been refilled. It gains one line per interval.
     counted: Instant,
     suppressed: u64,
 }

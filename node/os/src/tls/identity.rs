@@ -26,7 +26,8 @@ pub struct Identity {
 
 #[derive(Debug)]
 struct Current {
-    /// The stamps of the files when they were last read successfully.
+    /// The [`Stamp`]s of the certificate file and the key file when they were last read successfully. A different stamp
+    /// means that the file has changed.
     stamps: [Stamp; 2],
     /// The stamps of the files when they last could not be read, so that the failure is logged only once.
     failed: Option<[Stamp; 2]>,
@@ -40,7 +41,8 @@ impl Identity {
         Ok(Arc::new(Identity { files: files.clone(), provider: provider.clone(), current }))
     }
 
-    /// The certificate for the next handshake. As long as the two files do not match, the previous certificate is used.
+    /// Returns the certificate for the next handshake. As long as the two files do not match, the previous certificate
+    /// is used.
     fn current(&self) -> Arc<CertifiedKey> {
         let (stamps, mut current) = (stamps(&self.files), self.current.lock());
         if stamps != current.stamps {

@@ -134,13 +134,13 @@ impl Tls {
     }
 }
 
-/// The host name or address that the certificate of the server at `host:port` must have.
+/// Returns the host name or address that the certificate of the server at `host:port` must have.
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = detcd_node::config::host_of(address);
     ServerName::try_from(host.to_owned()).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-/// The content of the files of one kind of listener.
+/// The certificates, keys and trusted CAs that were loaded for one kind of listener.
 struct Credentials<'a> {
     identity: Option<Arc<Identity>>,
     /// Whether the identity is self-signed, and so proves nothing. Peers then do not verify each other.
@@ -191,8 +191,8 @@ impl<'a> Credentials<'a> {
         Ok(config)
     }
 
-    /// The configuration for connecting to peers. `None` without a trusted CA or a self-signed identity, because no
-    /// peer can be verified then.
+    /// Returns the configuration for connecting to peers. Returns `None` without a trusted CA or a self-signed
+    /// identity, because no peer can be verified then.
     fn client(&self) -> Result<Option<ClientConfig>> {
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(self.versions)

@@ -45,12 +45,13 @@ pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io::Result
     )))
 }
 
-/// Whether a name, as the verifier prints it, is a host name or an IP address, and not a URI or an e-mail address.
+/// Returns whether a name, as the verifier prints it, is a host name or an IP address, and not a URI or an e-mail
+/// address.
 fn is_host(name: &str) -> bool {
     name.starts_with("DnsName") || name.starts_with("IpAddress")
 }
 
-/// Whether one of the host names belongs to the address. A failed lookup counts as no.
+/// Returns whether one of the host names belongs to the address. A failed lookup counts as no.
 async fn belongs_to(address: IpAddr, names: &[String]) -> bool {
     let first = spawn_blocking(move || name_of(address)).await.ok().and_then(Result::ok);
     if first.as_ref().is_some_and(|first| matches_any(first, names)) {

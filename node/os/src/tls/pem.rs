@@ -9,7 +9,7 @@ use rustls::pki_types::{
 
 use super::{NamedFile, Result};
 
-/// All certificates in a file, at least one.
+/// Reads all certificates in a file. Fails if there is none.
 pub fn certificates(file: &NamedFile) -> Result<Vec<CertificateDer<'static>>> {
     let bytes = read(file)?;
     let certificates: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
@@ -20,7 +20,7 @@ pub fn certificates(file: &NamedFile) -> Result<Vec<CertificateDer<'static>>> {
     }
 }
 
-/// The first private key in a file.
+/// Reads the first private key in a file.
 pub fn private_key(file: &NamedFile) -> Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_slice(&read(file)?).map_err(|error| match error {
         pem::Error::NoItemsFound => missing_section(file, "unencrypted private key", "BEGIN PRIVATE KEY"),
@@ -28,7 +28,7 @@ pub fn private_key(file: &NamedFile) -> Result<PrivateKeyDer<'static>> {
     })
 }
 
-/// The bytes of a file, without the byte order mark that some editors write.
+/// Reads a file, without the byte order mark that some editors write.
 pub fn read(file: &NamedFile) -> Result<Vec<u8>> {
     let NamedFile { flag, path } = file;
     let failed = |error| format!("{flag}: cannot read {}: {error}; check the path and the permissions", path.display());

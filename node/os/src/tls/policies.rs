@@ -24,7 +24,7 @@ const ABOUT_POLICIES: [u8; 4] = [32, 33, 36, 54];
 /// constraints, revocation lists, and extended key usage.
 const KNOWN_TO_WEBPKI: [u8; 6] = [15, 17, 19, 30, 31, 37];
 
-/// Whether a critical extension is neither known to webpki nor to this module.
+/// Returns whether a critical extension is neither known to webpki nor to this module.
 pub fn has_unknown_critical_extension(certificate: &X509Certificate<'_>) -> bool {
     let is_known =
         |extension: &X509Extension<'_>| is_one_of(extension, &[&ABOUT_POLICIES[..], &KNOWN_TO_WEBPKI].concat());
@@ -35,7 +35,7 @@ fn is_one_of(extension: &X509Extension<'_>, ids: &[u8]) -> bool {
     extension.oid.as_bytes().strip_prefix(&STANDARD).is_some_and(|rest| matches!(rest, [id] if ids.contains(id)))
 }
 
-/// The certificate as webpki can read it: extensions about policies are not marked as critical.
+/// Returns the certificate as webpki can read it: extensions about policies are not marked as critical.
 pub fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     let original = certificate.as_ref();
     let Ok((_, parsed)) = X509Certificate::from_der(original) else { return CertificateDer::from(original) };
@@ -52,10 +52,10 @@ pub fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     CertificateDer::from(changed)
 }
 
-/// The offset of the byte that marks the extension with this value as critical.
+/// Returns the offset of the byte that marks the extension with this value as critical.
 fn critical_mark(certificate: &[u8], value: &[u8]) -> Option<usize> {
     let start = value.as_ptr() as usize - certificate.as_ptr() as usize;
-    // The value is a string: its tag and its length stand between the mark and the bytes.
+    // The extension's value is a DER string, so a tag and a length lie between the critical flag and the value's bytes.
     let head = match value.len() {
         ..0x80 => 2,
         0x80..0x100 => 3,
@@ -110,7 +110,7 @@ type Policy<'a> = &'a [u8];
 /// The OID that stands for every policy.
 const ANY: Policy<'static> = &[0x55, 0x1d, 0x20, 0];
 
-/// What a certificate says about policies.
+/// The content of one certificate's policy extensions.
 #[derive(Default)]
 struct Statement<'a> {
     is_self_issued: bool,
@@ -154,7 +154,8 @@ impl<'a> Statement<'a> {
     }
 }
 
-/// The policies that hold for a chain so far. Each maps to the policies that count as the same in the next certificate.
+/// The policies that are valid for the part of a chain that was checked so far. Each maps to its equivalent policies in
+/// the next certificate.
 type Valid<'a> = BTreeMap<Policy<'a>, BTreeSet<Policy<'a>>>;
 
 /// The state after the first certificates of a chain. The counters have the same meaning as in [`Statement`].
@@ -166,8 +167,8 @@ struct Chain<'a> {
     stops_any: usize,
 }
 
-/// Whether a chain has the policies that its CAs demand. `chain` runs from the certificate that the trusted CA issued
-/// to the other side's own.
+/// Returns whether a chain has the policies that its CAs demand. `chain` begins with the certificate that the trusted
+/// CA issued, and ends with the leaf certificate.
 pub fn are_satisfied(chain: &[X509Certificate<'_>]) -> bool {
     let never = chain.len() + 1;
     let valid = Some([(ANY, [ANY].into())].into());

@@ -1,4 +1,4 @@
-//! Which certificates of a trusted CA a member rejects: those that were revoked, and those whose names are not allowed.
+//! Rejects certificates that were revoked or whose names are not allowed, even though a trusted CA has issued them.
 use std::{collections::HashSet, result, sync::Arc};
 
 use parking_lot::Mutex;
@@ -56,8 +56,8 @@ impl Revoked {
         Ok((stamp, Arc::new(serials)))
     }
 
-    /// The revoked serial numbers. If the file has changed and cannot be read, every new connection is rejected,
-    /// because a revoked certificate could otherwise be accepted.
+    /// Returns the revoked serial numbers. If the file has changed and cannot be read, every new connection is
+    /// rejected, because a revoked certificate could otherwise be accepted.
     fn serials(&self) -> Result<Serials> {
         let mut current = self.current.lock();
         if current.0 != stamp(&self.file.path) {
@@ -115,7 +115,7 @@ impl Restrictions {
     }
 }
 
-/// The certificate's common name. If it has several, the last one counts, as in Go.
+/// Returns the certificate's common name. If it has several, the last one counts, as in Go.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     Some(parsed.subject().iter_common_name().last()?.as_str().ok()?.to_owned())

@@ -21,7 +21,7 @@ use super::{IdentityFiles, NamedFile, Result, identity::Identity};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// What a member needs to make its own certificate.
+/// The settings with which a member creates its self-signed certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelfSigned {
     pub flag: String,
@@ -33,8 +33,8 @@ pub struct SelfSigned {
 }
 
 impl SelfSigned {
-    /// Reads the certificate and the key. They are written anew if there are none, if the certificate has expired, or
-    /// if they cannot be used: those that etcd made have a kind of key that this member does not know.
+    /// Reads the certificate and the key. Creates new ones if they are missing, if the certificate has expired, or if
+    /// they cannot be used. For example, etcd creates a kind of key that detcd does not support.
     pub fn load(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<Identity>> {
         let file = |name: &str| NamedFile { flag: self.flag.clone(), path: self.dir.join(name) };
         let files = IdentityFiles { cert: file("cert.pem"), key: file("key.pem") };

@@ -68,7 +68,7 @@ impl Verifier {
         Ok(Arc::new(Verifier { trusted, subjects, restrictions, provider: provider.clone() }))
     }
 
-    /// A verifier for the CAs of a machine. CAs that cannot be used are left out.
+    /// Returns a verifier for the CAs of a machine. CAs that cannot be used are left out.
     pub fn of_usable(
         mut trusted: Vec<CertificateDer<'static>>,
         provider: &Arc<CryptoProvider>,
@@ -81,7 +81,7 @@ impl Verifier {
         Ok(Arc::new(Verifier { trusted, subjects: Vec::new(), restrictions, provider: provider.clone() }))
     }
 
-    /// The CAs that may issue certificates now.
+    /// Returns the CAs that may issue certificates now.
     fn authorities(&self, now: UnixTime) -> Result<RootCertStore> {
         let (mut authorities, mut expired) = (RootCertStore::empty(), None);
         for certificate in &self.trusted {
@@ -199,8 +199,8 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>>
     parsed.map(|(_, certificate)| certificate).map_err(|_| CertificateError::BadEncoding.into())
 }
 
-/// Whether a certificate may issue others, by section 4.2.1.9 of RFC 5280. Versions 1 and 2 have no field for this, so
-/// such certificates may.
+/// Returns whether a certificate may issue others, by section 4.2.1.9 of RFC 5280. Versions 1 and 2 have no field for
+/// this, so such certificates may.
 fn may_issue(certificate: &X509Certificate<'_>) -> bool {
     let is_authority = match certificate.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,
@@ -233,8 +233,8 @@ fn as_rustls_does(error: webpki::Error) -> Error {
     error.into()
 }
 
-/// Whether webpki rejected a certificate because it is of version 1, or a CA. webpki stops there, so the caller must
-/// check the rest.
+/// Returns whether webpki rejected a certificate for being of X.509 version 1, or for being a CA certificate. webpki
+/// checks nothing further in these cases, so the caller must do the remaining checks.
 fn is_rejected_for_its_kind(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error else { return false };
     matches!(cause.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity))

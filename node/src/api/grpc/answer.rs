@@ -54,13 +54,13 @@ struct Records {
 }
 
 impl Records {
-    /// The fields of a record that the client gets. The value is left out if the client asked for keys only.
+    /// Returns the fields of a record that the client gets. The value is left out if the client asked for keys only.
     fn fields<'a>(&self, record: &'a Record) -> Fields<'a> {
         let fields = record.fields();
         if self.keys_only { Fields { value: &[], ..fields } } else { fields }
     }
 
-    /// The encoded size of one record in bytes, including its protobuf tag and length prefix.
+    /// Returns the encoded size of one record in bytes, including its protobuf tag and length prefix.
     fn len_of(&self, record: &Record) -> usize {
         let len = self.fields(record).proto_len();
         wire::delimited_len(self.field, len)
@@ -73,7 +73,7 @@ impl Records {
     }
 }
 
-/// The memory that references to this many records take, in bytes.
+/// Returns the memory that references to this many records take, in bytes.
 pub fn memory_of(records: usize) -> usize {
     records * size_of::<Record>()
 }
@@ -105,7 +105,7 @@ impl Answer {
         stream
     }
 
-    /// Adds a message with this `RangeResponse`.
+    /// Appends one `RangeStreamResponse` message, which wraps this encoded `RangeResponse`.
     fn streamed(&mut self, response: Answer) {
         let len = wire::delimited_len(RangeStreamResponse::RANGE_RESPONSE, response.len());
         self.bytes().push(0);
@@ -122,7 +122,7 @@ impl Answer {
         self
     }
 
-    /// The answer to a write or a transaction.
+    /// Builds the answer to a write or a transaction.
     pub fn of(header: &ResponseHeader, outcome: Response) -> Answer {
         match outcome {
             Response::Put { previous } => Answer::put(header, previous),
@@ -169,8 +169,8 @@ impl Answer {
         wire::put_message(PutResponse::HEADER, &header, bytes);
     }
 
-    /// The response of one operation in a transaction. Its header has a revision and nothing else. The header of a
-    /// nested transaction is empty, as in etcd.
+    /// Encodes the response of one operation in a transaction. Its header has a revision and nothing else. The header
+    /// of a nested transaction is empty, as in etcd.
     fn op(OpResponse { revision, response }: OpResponse) -> Answer {
         let header = ResponseHeader { revision: revision.0, ..ResponseHeader::default() };
         let (field, response) = match response {
@@ -201,7 +201,7 @@ impl Answer {
         answer
     }
 
-    /// The buffer at the end of the message, to which further bytes can be appended.
+    /// Returns the buffer at the end of the message, to which further bytes can be appended.
     fn bytes(&mut self) -> &mut Vec<u8> {
         if !matches!(self.parts.back(), Some(Part::Bytes(_))) {
             self.parts.push_back(Part::Bytes(Vec::new()));
@@ -238,7 +238,7 @@ impl Answer {
         }
     }
 
-    /// The number of bytes that remain to be sent.
+    /// Returns the number of bytes that remain to be sent.
     pub fn len(&self) -> usize {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),
@@ -248,7 +248,8 @@ impl Answer {
         self.parts.iter().map(len).sum()
     }
 
-    /// The memory that the answer takes until it is sent, in bytes, including two chunks on their way to the client.
+    /// Returns the memory that the answer takes until it is sent, in bytes, including two chunks on their way to the
+    /// client.
     pub fn memory(&self) -> usize {
         let (mut parts, mut longest) = (0, 0);
         for part in &self.parts {

@@ -69,8 +69,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     }
 }
 
-/// Whether the call may wait twice: for this member's first leader, and then for a quorum. It is false for calls that
-/// wait for a lock or an election, because they have no timeout.
+/// Returns whether the call may wait twice: for this member's first leader, and then for a quorum. It is false for
+/// calls that wait for a lock or an election, because they have no timeout.
 fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
     let path = request.uri().path();
     !api.overview.has_known_leader()
@@ -154,12 +154,12 @@ fn infallible<T>(result: Result<T, Infallible>) -> T {
     }
 }
 
-/// The service in `/package.Service/Method`.
+/// Returns the service in `/package.Service/Method`.
 fn service_of(path: &str) -> &str {
     path.trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
-/// The value of `grpc-timeout`: up to eight digits and a unit.
+/// Returns the value of `grpc-timeout`: up to eight digits and a unit.
 pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -17,7 +17,7 @@ use crate::{
 /// A decoded transaction, or the error that makes it invalid. A malformed message gives a [`Status`] instead.
 type Checked = Result<Txn, RequestError>;
 
-/// What a first look at a long message finds.
+/// The kind of transaction that a quick scan finds in a long message.
 enum Content {
     /// A transaction with few operations. Its message is long only because of its values, so it must not queue behind
     /// transactions with many operations.

@@ -29,7 +29,8 @@ const SHORT_BYTES: usize = 1 << 10;
 
 type Shorten = fn(Bytes) -> Result<Vec<u8>, Status>;
 
-/// Shortens the messages of a call, if tonic reads them and they may be long.
+/// Wraps the request's body so that unknown and redundant fields are stripped from its long messages. This applies only
+/// to methods whose messages tonic decodes and may be long.
 pub fn shortened(request: Request<Body>, bytes_max: usize, decoders: &Budget) -> Request<Body> {
     let shorten: Shorten = match request.uri().path() {
         "/etcdserverpb.Watch/Watch" => shorten_watch,

@@ -11,8 +11,8 @@ use crate::metrics::Method;
 const REPAIR: &str = "detcdpb.Repair";
 pub const CONTENT_TYPE: &str = "application/grpc";
 
-/// The error with which grpc-go would reject this request before any handler runs, if it would. `method` is the method
-/// that the request's path names, or `None` if that is unknown.
+/// Returns the error with which grpc-go would reject this request before any handler runs, if it would. `method` is the
+/// method that the request's path names, or `None` if that is unknown.
 pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status> {
     if method.is_none() {
         let path = request.uri().path();
@@ -35,8 +35,8 @@ pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status
     Some(Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}")))
 }
 
-/// The content type for the response, if the request's content type has a subtype such as `+proto`. grpc-go finds the
-/// subtype with `grpcutil.ContentSubtype`.
+/// Returns the content type for the response, if the request's content type has a subtype such as `+proto`. grpc-go
+/// finds the subtype with `grpcutil.ContentSubtype`.
 pub fn with_subtype(asked: &HeaderValue) -> Option<HeaderValue> {
     match asked.as_bytes().get(CONTENT_TYPE.len()..)? {
         [b'+' | b';', subtype @ ..] if !subtype.is_empty() => {
@@ -46,7 +46,7 @@ pub fn with_subtype(asked: &HeaderValue) -> Option<HeaderValue> {
     }
 }
 
-/// A response that has only this status.
+/// Returns a response that has only this status.
 pub fn only<B: Default>(status: Status) -> Response<B> {
     let mut response = status.into_http();
     rewrite_status(response.headers_mut(), true);

@@ -33,7 +33,7 @@ const INFLATED_BYTES_MAX: usize = 256;
 /// two bytes each.
 pub const DECODED_BYTES_MAX: usize = 64 << 10;
 
-/// The gRPC prefix for a message of this length. Fails if gRPC does not allow such a long message.
+/// Returns the gRPC prefix for a message of this length. Fails if gRPC does not allow such a long message.
 pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let len = u32::try_from(len).map_err(|_| {
         Status::resource_exhausted(format!(
@@ -44,7 +44,8 @@ pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     Ok([0, len[0], len[1], len[2], len[3]])
 }
 
-/// Whether compressed messages of this call are compressed with gzip, the only algorithm that this member knows.
+/// Returns whether compressed messages of this call are compressed with gzip, the only algorithm that this member
+/// knows.
 pub fn is_gzip(headers: &HeaderMap) -> bool {
     headers.get("grpc-encoding").is_some_and(|encoding| encoding == "gzip")
 }
@@ -104,7 +105,7 @@ impl Received {
         Ok(())
     }
 
-    /// The length of the message, if enough was received to know it.
+    /// Returns the length of the message, if enough was received to know it.
     fn message_len(&self) -> Option<usize> {
         let [_, len @ ..] = *self.bytes.first_chunk::<PREFIX_BYTES>()?;
         Some(u32::from_be_bytes(len) as usize)
@@ -153,12 +154,12 @@ pub fn decode_here<M: prost::Message + Default>(message: Bytes) -> Result<M, Sta
     M::decode(message).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// A successful response: the message, then the status.
+/// Builds a successful response, which sends the message and then the status.
 pub fn respond(Sending { prefix, answer, long }: Sending) -> http::Response<Body> {
     response(Body::new(ResponseBody { prefix, answer, long, has_ended: false }))
 }
 
-/// A response that begins successfully. The status is in the trailers.
+/// Builds a gRPC response with this body. The body must carry the call's status in its trailers.
 pub fn response(body: Body) -> http::Response<Body> {
     let mut response = http::Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// Interval between two checks whether the conf changes are durable.
+/// The interval between two checks whether the conf changes are durable.
 const DURABLE_CHECK: Duration = Duration::from_millis(10);
 
 #[async_trait]
@@ -100,7 +100,7 @@ impl Cluster for Api {
 }
 
 impl Api {
-    /// The header of this service's responses. etcd leaves out the revision.
+    /// Returns the header of this service's responses. etcd leaves out the revision.
     fn plain_header(&self) -> Option<ResponseHeader> {
         Some(self.header_at(Revision(0)))
     }

@@ -33,11 +33,11 @@ use crate::{
 /// The TTL of the lease that is granted to a client that brings none, in seconds (etcd's value).
 const LEASE_TTL: i64 = 60;
 
-/// The key of a client that waits for its turn, or has it.
+/// A client that holds or waits for a lock or an election, identified by its key.
 #[derive(Debug, Clone)]
 pub struct Contender {
     pub key: Bytes,
-    /// When the key was created.
+    /// The revision at which the key was created.
     pub created: Revision,
     pub lease: LeaseId,
 }
@@ -50,14 +50,14 @@ pub struct Entry {
     pub value: Option<Bytes>,
 }
 
-/// The keys below a name.
+/// Returns the keys below a name.
 pub fn keys_below(name: &[u8]) -> KeyRange {
     let next_after_slash = b"0";
     let end = RangeEnd::Before([name, next_after_slash].concat().into());
     KeyRange { start: [name, b"/"].concat().into(), end }
 }
 
-/// The id as Go prints it in hexadecimal.
+/// Returns the id as Go prints it in hexadecimal.
 fn hexadecimal(lease: LeaseId) -> String {
     format!("{}{:x}", if lease.0 < 0 { "-" } else { "" }, lease.0.unsigned_abs())
 }
@@ -204,14 +204,15 @@ fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
 /// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise the contenders
 /// behind it would wait until its lease expires.
 pub struct Turn {
-    /// A revision at which the contender's key was the oldest. `None` if the key was gone by the time that no older key
-    /// was left.
+    /// A revision at which the contender's key was the oldest. `None` if the contender's own key was already deleted
+    /// when the last older key disappeared.
     pub held_at: Option<Revision>,
     leaving: Option<(Api, Credentials, Contender)>,
 }
 
 impl Turn {
-    /// Keeps the key, because the client is about to learn that it has its turn.
+    /// Consumes the turn without deleting the contender's key. Call this right before telling the client that it holds
+    /// the lock or has won the election.
     pub fn take(mut self) {
         self.leaving = None;
     }

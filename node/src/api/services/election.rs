@@ -36,8 +36,8 @@ fn not_leader() -> Status {
     Status::unknown("election: not leader")
 }
 
-/// Checks a leader key. An empty key must not reach the log, because an etcd member would write it and a detcd member
-/// would not.
+/// Checks the `leader` field of a request. An empty key is rejected before it reaches the log, because etcd and detcd
+/// members would apply it differently: only etcd would write the key.
 fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     match leader {
         None => Err(Status::unknown("\"leader\" field must be provided")),
@@ -126,7 +126,7 @@ impl Election for Api {
 }
 
 impl Api {
-    /// The oldest key of the election.
+    /// Finds the current leader of the election, which is its oldest key.
     async fn find_leader(
         &self,
         who: &Credentials,

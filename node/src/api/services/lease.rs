@@ -117,8 +117,9 @@ impl Api {
             async move {
                 let (api, who) = &*call;
                 let request = request.inspect_err(|error| api.metrics.stream_failed("lease-keepalive", error))?;
-                // If the renewal is there as soon as the stream opens, its deadline counts from the start of the call,
-                // because it has already waited with the stream for this member's first leader.
+                // For a renewal that arrives as soon as the stream opens, count the deadline from the start of the
+                // call. That renewal has already been waiting while the call waited for this member to learn of a
+                // leader.
                 let now = api.host.clock.now();
                 let deadline = api.deadline_since(if now < opened + NEGLIGIBLE { called } else { now });
                 api.keep_alive(&deadline, who, LeaseId(request.id)).await
@@ -167,7 +168,7 @@ impl Api {
         })
     }
 
-    /// The leases that this member knows of.
+    /// Answers `LeaseLeases` with the leases that this member knows of.
     async fn lease_leases(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (who, _, LeaseLeasesRequest {}) = self.receive(request).await?;
         let (revision, ids) = self.gate.lease_ids(&who).await.map_err(status)?;
@@ -199,7 +200,7 @@ impl Api {
         }
     }
 
-    /// An id for a lease whose client has not chosen one. It is positive, and most probably free.
+    /// Returns an id for a lease whose client has not chosen one. It is positive, and most probably free.
     fn new_lease_id(&self) -> LeaseId {
         let number = [self.host.seed, self.overview.next_number()].map(u64::to_le_bytes).concat();
         LeaseId((hash_bytes(&number) >> 1).max(1) as i64)

@@ -32,7 +32,7 @@ impl Subscription {
         Ok(Subscription { watches, events: VecDeque::new() })
     }
 
-    /// Waits for the next event. `None` if it was compacted before it could be sent.
+    /// Waits for the next event. Returns `None` if it was compacted before it could be sent.
     pub async fn next(&mut self) -> Option<(Revision, Event)> {
         while self.events.is_empty() {
             poll_fn(|cx| self.watches.updates.poll_bytes(cx)).await;

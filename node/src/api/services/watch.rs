@@ -57,7 +57,7 @@ const OPEN_BYTES: usize = 32 << 10;
 const REQUEST_BUFFER_BYTES: usize = 256;
 /// After a stream has accepted this many bytes of requests in one poll, it yields to other tasks.
 const ACCEPTED_BYTES_MAX: usize = 64 << 10;
-/// How long a stream waits before it checks again whether the driver's inbox has room.
+/// The time that a stream waits before it checks again whether the driver's inbox has room.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(5);
 /// The error that ends a stream whose permissions were checked against outdated users or roles. The client then opens
 /// the stream again.
@@ -106,9 +106,9 @@ struct WatchStream {
     interruption: BoxFuture<'static, RequestError>,
     /// Wakes the stream to check again whether the driver's inbox has room.
     pause: Option<Sleep>,
-    /// Bytes of events that were taken from `updates`, but not yet reported to the watch hub.
+    /// The number of bytes of events that were taken from `updates`, but not yet reported to the watch hub.
     delivered: usize,
-    /// For each request to create a watch that has no response yet: whether the client wants fragments.
+    /// One entry for each create request that has no response yet. The entry says whether the client wants fragments.
     creating: VecDeque<bool>,
     /// The watches whose clients allow the events of one revision to be split into several responses (fragments).
     fragmented: BTreeSet<WatchId>,
@@ -148,8 +148,8 @@ impl WatchStream {
         }
     }
 
-    /// Accepts the client's requests, unless too many updates are waiting for the client, or too many requests for the
-    /// driver. Returns the error that ended the stream.
+    /// Accepts the client's requests. It stops while too many updates wait to be sent to the client, or while the
+    /// driver has no room for more requests. An error ends the stream.
     fn accept_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let updates_max = self.api.overview.limits.watch_updates_max;
         let mut bytes = 0;
@@ -414,7 +414,7 @@ mod tests {
         WatchStream::open(Arc::new(api), Credentials::default(), requests, Box::pin(std::future::pending()))
     }
 
-    /// A stream whose client has sent this many requests and then closed its direction.
+    /// Returns a stream whose client has sent this many requests and then closed its direction.
     fn stream_with_requests(requests: usize) -> WatchStream {
         let stream = stream(vec![RequestUnion::ProgressRequest(WatchProgressRequest {}); requests]);
         stream.api.gate.handle().drain(&mut Context::from_waker(Waker::noop()), &mut VecDeque::new());

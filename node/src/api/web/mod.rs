@@ -19,7 +19,7 @@ use self::{gateway::websocket, pages::plain};
 use super::Api;
 use crate::net::http2::late_data;
 
-/// What is served at a URL for clients.
+/// The protocols that one client URL serves.
 #[derive(Debug, Clone, Copy)]
 pub struct Served {
     pub grpc: bool,
@@ -98,7 +98,7 @@ fn redirect(uri: &Uri) -> Option<Response<Body>> {
     Response::builder().status(StatusCode::TEMPORARY_REDIRECT).header(LOCATION, location).body(Body::empty()).ok()
 }
 
-/// The name or address by which the client knows this member, without the port.
+/// Returns the host name or address that the request is addressed to, without the port.
 fn host<B>(request: &Request<B>) -> &str {
     let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let host = header.or_else(|| Some(request.uri().authority()?.as_str())).unwrap_or_default();
@@ -108,7 +108,7 @@ fn host<B>(request: &Request<B>) -> &str {
     }
 }
 
-/// Whether a list of [`WebAccess`](crate::config::WebAccess) allows this name.
+/// Returns whether a list of [`WebAccess`](crate::config::WebAccess) allows this name.
 fn is_listed(allowed: &[String], name: &str) -> bool {
     allowed.is_empty() || allowed.iter().any(|allowed| allowed == "*" || allowed == name)
 }

@@ -245,7 +245,7 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
     }
 }
 
-/// The state of this member, as etcd's `/debug/vars` shows it. The variables of Go's runtime are left out.
+/// Returns the state of this member, as etcd's `/debug/vars` shows it. The variables of Go's runtime are left out.
 fn variables(Pages { handle, host, .. }: &Pages) -> String {
     let Status { leader, term, committed, applied, .. } = handle.status();
     let state = if leader == handle.member { "StateLeader" } else { "StateFollower" };
@@ -259,7 +259,7 @@ fn variables(Pages { handle, host, .. }: &Pages) -> String {
     .to_string()
 }
 
-/// A text with the headers of Go's `http.Error`.
+/// Builds a plain-text response with the headers that Go's `http.Error` sets.
 pub fn plain(status: StatusCode, body: String) -> Response<Body> {
     let mut response = text(status, PLAIN, body);
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -179,7 +179,7 @@ mod tests {
         headers.map(|(name, value)| (name.into(), value.into())).to_vec()
     }
 
-    /// A header block with padding and a priority, in frames of ten bytes.
+    /// Returns a header block with padding and a priority, in frames of ten bytes.
     fn request(encoder: &mut Encoder, authority: &str) -> Vec<u8> {
         let headers = headers(authority);
         let block = encoder.encode(headers.iter().map(|(name, value)| (name.as_slice(), value.as_slice())));
@@ -205,7 +205,7 @@ mod tests {
 
     const DATA: &[u8] = &[0, 0, 2, 0, END_STREAM, 0, 0, 0, 1, 7, 7];
 
-    /// What h2 reads if the client sends `bytes` in pieces of this length.
+    /// Returns the bytes that h2 reads if the client sends `bytes` in pieces of this length.
     async fn pass(bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
         let (mut client, server) = duplex(piece);
         let sending = async move {

@@ -2,7 +2,7 @@
 
 /// The first bytes that a client sends. No HTTP/1 request begins with them.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes of a frame before its payload.
+/// The number of bytes of a frame before its payload.
 pub const HEAD_BYTES: usize = 9;
 /// The largest payload of a frame that h2 accepts by default, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
@@ -47,7 +47,7 @@ impl Head {
 #[derive(Default)]
 pub struct Parser {
     is_http2: Option<bool>,
-    /// Bytes of the preface or of the current frame that have arrived.
+    /// The number of bytes of the preface or of the current frame that have arrived.
     arrived: usize,
     head: [u8; HEAD_BYTES],
 }
@@ -64,17 +64,18 @@ pub struct Piece {
 }
 
 impl Parser {
-    /// A parser for the bytes that a server sends, which begin with a frame.
+    /// Returns a parser for the bytes that a server sends, which begin with a frame.
     pub fn without_preface() -> Parser {
         Parser { is_http2: Some(true), ..Parser::default() }
     }
 
-    /// Whether the connection speaks HTTP/2. `None` while the bytes so far could still become the preface.
+    /// Returns whether the connection speaks HTTP/2. `None` while the bytes so far could still become the preface.
     pub fn is_http2(&self) -> Option<bool> {
         self.is_http2
     }
 
-    /// The piece that `bytes` begin with, unless they are empty. The next call gets the bytes after it.
+    /// Parses the first piece of `bytes`. Returns `None` if `bytes` is empty. The next call must get the bytes that
+    /// follow this piece.
     pub fn piece(&mut self, bytes: &[u8]) -> Option<Piece> {
         bytes.first()?;
         let piece = if self.is_http2 == Some(true) { self.of_frame(bytes) } else { self.before_frames(bytes) };

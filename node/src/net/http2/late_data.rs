@@ -25,7 +25,7 @@ use crate::{
     runtime::host::{Clock, Sleep},
 };
 
-/// Time that a client has to end a stream after the answer. Then the stream is reset.
+/// The time that a client has to end a stream after the answer. Then the stream is reset.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The requests of one connection that were answered and have not ended.

@@ -31,7 +31,7 @@ pub const FRAMES_AT_ONCE: usize = 1_000;
 pub struct SmallFrames<T> {
     io: T,
     parser: Parser,
-    /// Frames that h2 got since the last pause.
+    /// The number of frames that h2 got since the last pause.
     passed: usize,
     /// The pause in reading, which ends once the other tasks have run.
     pause: Option<oneshot::Receiver<()>>,
@@ -47,7 +47,7 @@ impl<T> SmallFrames<T> {
     fn join(&mut self, bytes: &mut [u8]) -> usize {
         let mut from = 0;
         let mut to = 0;
-        // The last frame and where it begins, if more data may be added to it.
+        // `open` is the offset and the head of the previous frame, if the next DATA frame may be joined to it.
         let mut open: Option<(usize, Head)> = None;
         while let Some(piece) = self.parser.piece(&bytes[from..]) {
             let end = from + piece.len;
@@ -121,7 +121,7 @@ mod tests {
         [&len[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
     }
 
-    /// What h2 reads if the client sends `bytes` in pieces of this length.
+    /// Returns the bytes that h2 reads if the client sends `bytes` in pieces of this length.
     async fn pass(bytes: &[u8], piece: usize) -> Vec<u8> {
         let (mut client, server) = duplex(piece);
         let sending = async move { client.write_all(bytes).await.unwrap() };
@@ -133,7 +133,8 @@ mod tests {
         tokio::join!(sending, receiving).1
     }
 
-    /// What belongs to each stream: its headers, its data and the last flags.
+    /// Groups the frames by stream. Returns each stream's id, the flags of its last frame, and its concatenated
+    /// payloads.
     fn streams(bytes: &[u8]) -> Vec<(u8, u8, Vec<u8>)> {
         let (mut rest, mut streams) = (bytes.strip_prefix(PREFACE).unwrap(), Vec::<(u8, u8, Vec<u8>)>::new());
         while let Some(head) = Head::read(rest) {

@@ -16,7 +16,8 @@ use crate::{
 
 /// A request waits while this many are under way.
 const CONNECTIONS_MAX: usize = 64;
-/// How long an idle connection is reused. etcd closes one that has been idle for 5 s.
+/// The longest time that a connection may be idle and still be reused. etcd closes a connection that has been idle for
+/// 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
 pub struct EtcdLeader {

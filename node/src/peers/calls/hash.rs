@@ -21,8 +21,8 @@ use crate::{
 pub const PATH: &str = "/members/hashkv";
 /// The largest request, in bytes.
 const QUESTION_BYTES_MAX: usize = 4 << 10;
-/// When a peer asks for the hash at a revision that this member does not have yet, this member waits this long for the
-/// revision. Without the wait, a follower could hardly be compared while clients write.
+/// The longest time that this member waits for a revision which it does not have yet, when a peer asks for the hash at
+/// that revision. Without the wait, a follower could hardly be compared while clients write.
 const LAG_MAX: Duration = Duration::from_millis(500);
 const LAG_CHECK: Duration = Duration::from_millis(10);
 
@@ -53,7 +53,7 @@ struct Header {
     revision: i64,
 }
 
-/// What another member says of its history.
+/// Another member's answer to a request for the hash of its history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerHash {
     pub hash: HistoryHash,
@@ -87,7 +87,7 @@ where
         hash,
         compact_revision: compacted.0,
         hash_revision: revision.0,
-        // Read this after computing the hash, because a snapshot that has arrived meanwhile ends the confirmation.
+        // Read this flag after computing the hash, because a snapshot that arrives in the meantime clears it.
         is_confirmed: directory.is_confirmed(),
     };
     Ok(serde_json::to_string(&answer).expect("plain data"))

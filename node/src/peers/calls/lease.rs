@@ -53,7 +53,7 @@ const NOT_FOUND: &str = "lease not found";
 
 /// Asks the leader on behalf of this member's clients. All requests share one connection.
 pub struct LeaseClient {
-    /// How long the answer to a ping may take. It depends on the election timeout, because a distant leader needs more
+    /// The timeout for the answer to a ping. It depends on the election timeout, because a distant leader needs more
     /// than a second.
     life_sign_max: Duration,
     last: Mutex<LastLeader>,
@@ -62,7 +62,7 @@ pub struct LeaseClient {
 #[derive(Default)]
 struct LastLeader {
     id: MemberId,
-    /// The connection to this leader, which the first request opens.
+    /// The shared connection to the leader. It is opened by the first request that needs it.
     connection: Arc<SharedConnection>,
     /// The HTTP/1 connections that are used instead of `connection`, once the leader has turned out to run etcd.
     etcd: Option<Arc<EtcdLeader>>,
@@ -177,7 +177,7 @@ impl LeaseClient {
     }
 }
 
-/// Whether an etcd member sent this answer. detcd members set no content type in these answers.
+/// Returns whether an etcd member sent this answer. detcd members set no content type in these answers.
 fn is_of_etcd(answer: &Response<Bytes>) -> bool {
     answer.headers().contains_key(CONTENT_TYPE)
 }

@@ -21,11 +21,11 @@ use crate::{
 };
 
 pub const PATH: &str = "/raft/probing";
-/// Time between two requests (etcd's value).
+/// The time between two requests (etcd's value).
 const INTERVAL: Duration = Duration::from_secs(4);
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// Asks `peer` for as long as it is a member.
+/// Probes `peer` at intervals and records the round-trip times, until the peer is removed from the cluster.
 pub async fn keep_probing(context: Context, peer: Arc<Peer>) {
     let clock = &context.host.clock;
     let mut connection = None;

@@ -26,7 +26,7 @@ const TOLD_BY_TEXT: [RequestError; 7] = {
     [NotEnoughStarted, Timeout, TimeoutLeaderFailed, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
 };
 
-/// The credentials of the client on whose behalf a member asks.
+/// Returns the credentials of the client on whose behalf a member asks.
 pub fn credentials(headers: &HeaderMap, trusts_name: bool) -> Credentials {
     let name = headers.get(CERTIFICATE_NAME).filter(|_| trusts_name);
     let name = name.and_then(|name| str::from_utf8(name.as_bytes()).ok()).map(Into::into);

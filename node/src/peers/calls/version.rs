@@ -1,5 +1,5 @@
-//! What other members can do: `GET /version` and `GET /downgrade/enabled`, as in etcd (`getVersion` and
-//! `getDowngradeEnabled` in `server/etcdserver/cluster_util.go`).
+//! Asks other members which versions and features they support: `GET /version` and `GET /downgrade/enabled`, as in etcd
+//! (`getVersion` and `getDowngradeEnabled` in `server/etcdserver/cluster_util.go`).
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,8 +20,9 @@ pub const VERSION_PATH: &str = "/version";
 /// This path answers "true" or "false". Members of earlier detcd releases do not serve it, and cannot apply log entries
 /// about downgrades.
 pub const DOWNGRADE_PATH: &str = "/downgrade/enabled";
-/// A member that serves this path, with an empty answer, supports users and roles. Members of earlier detcd releases do
-/// not serve it, and cannot apply log entries about users and roles. etcd can apply them, but does not serve the path.
+/// The path by which a member shows that it supports users and roles. The answer is empty. Members of earlier detcd
+/// releases do not serve it, and cannot apply log entries about users and roles. etcd can apply them, but does not
+/// serve the path.
 pub const USERS_PATH: &str = "/detcd/users";
 const USERS_WAIT: Duration = Duration::from_millis(500);
 
@@ -32,7 +33,7 @@ struct Version {
     etcdcluster: String,
 }
 
-/// What a member says of its versions.
+/// The server version and the cluster version that a peer reports.
 pub struct PeerVersions {
     pub server: String,
     pub cluster: String,
@@ -59,14 +60,14 @@ pub fn parse(answer: &Bytes) -> Option<MinorVersion> {
     serde_json::from_slice::<Version>(answer).ok()?.etcdserver.parse().ok()
 }
 
-/// Asks every other member, at its peer URLs. `None` if one of them has no answer.
+/// Asks every other member, at its peer URLs. Returns `None` if one of them has no answer.
 pub async fn ask_others(host: &Host, overview: &Overview, path: &str) -> Option<Vec<Bytes>> {
     let within = Duration::from_millis(overview.limits.request_timeout_ms);
     answers(host, overview, path, within).await.into_iter().map(|(_, answer)| answer.ok()).collect()
 }
 
-/// Finds a member that runs a release without users and roles. A member that does not answer soon is given the benefit
-/// of the doubt, so that no change has to wait for it.
+/// Finds a member whose release does not support users and roles. A member that does not answer quickly is assumed to
+/// support them, so that no change has to wait for it.
 pub async fn member_without_users(host: &Host, overview: &Overview) -> Option<MemberId> {
     let answers = answers(host, overview, USERS_PATH, USERS_WAIT).await;
     answers.into_iter().find(|(_, answer)| *answer == Err(Some(StatusCode::NOT_FOUND))).map(|(member, _)| member)

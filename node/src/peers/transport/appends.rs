@@ -21,7 +21,7 @@ const KEEP_ALIVE: &[u8] = &[0];
 /// The interval between keep-alives. etcd gives up on a stream after 5 s of silence.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A stream of keep-alives that lasts as long as the peer is a member.
+/// Returns a stream of keep-alives that lasts as long as the peer is a member.
 pub fn stream(clock: Arc<dyn Clock>, peer: Arc<Peer>) -> StreamedBody {
     let keep_alives = stream::unfold(Duration::ZERO, move |pause| {
         let (paused, peer) = (clock.sleep(pause), peer.clone());

@@ -155,7 +155,8 @@ pub fn identify(context: &Context, request: Builder, address: &str) -> Builder {
     identity::add_to_request(context, request)
 }
 
-/// The stream in the peer's answer, if the two may exchange raft messages.
+/// Checks the peer's response to a request for a stream. Returns the response body if the two members may exchange raft
+/// messages.
 async fn accept(
     context: &Context,
     response: Response<Incoming>,
@@ -197,7 +198,7 @@ async fn read(
         buffer.extend_from_slice(&data);
         let mut items = Vec::new();
         while let Some(message) = next_message(&mut buffer)? {
-            // A keep-alive has done its job by arriving. A peer may send messages only in its own name.
+            // Drop keep-alives, which need no handling, and messages that are not from this peer to this member.
             if !message.is_keep_alive() && message.from() == peer.id && message.to() == context.member {
                 items.push(DriverInput::Message(message));
             }
@@ -207,7 +208,7 @@ async fn read(
     Ok(())
 }
 
-/// Takes the first message out of the buffer. `None` if it is not complete yet.
+/// Takes the first message out of the buffer. Returns `None` if it is not complete yet.
 fn next_message(buffer: &mut BytesMut) -> Result<Option<Message>, DialError> {
     let Some(length) = buffer.first_chunk::<8>() else { return Ok(None) };
     let length = u64::from_be_bytes(*length);
@@ -225,7 +226,8 @@ fn next_message(buffer: &mut BytesMut) -> Result<Option<Message>, DialError> {
     Ok(Some(message))
 }
 
-/// hyper's connection makes progress only while it is polled. `drive` polls it beside the future that needs it.
+/// The HTTP connection to a peer. hyper makes progress on it only while it is polled, so `drive` polls it together with
+/// the future that is waiting for it.
 struct Connection<'a> {
     peer: &'a Peer,
     /// The connection's future, or `None` once it has ended.

@@ -30,12 +30,12 @@ const LARGE_BYTES: usize = 32 << 10;
 
 #[derive(Default)]
 struct Queue {
-    /// The older part of the queued bytes, which is sent as it is.
+    /// The older queued bytes, in buffers that are complete and are sent unchanged.
     parts: VecDeque<Bytes>,
     parts_bytes: usize,
     /// Whether `parts` may begin in the middle of a message.
     is_within_parts: bool,
-    /// The newer part. Small messages are appended here.
+    /// The newest queued bytes, which are sent after `parts`. Small messages are appended here.
     bytes: Vec<u8>,
     /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
     connection: u64,
@@ -130,7 +130,7 @@ impl Outgoing {
         Body { peer: peer.clone(), connection }
     }
 
-    /// The number of connections so far, or `None` while one is open.
+    /// Returns the number of connections so far, or `None` while one is open.
     pub fn connections_if_none_is_open(&self) -> Option<u64> {
         let queue = self.queue.lock();
         (queue.connection == 0).then_some(queue.connections)
@@ -170,7 +170,7 @@ impl Outgoing {
     }
 }
 
-/// What the connection takes from the queue: the body of the endless answer to a peer's GET.
+/// The body of the endless response to a peer's GET. It yields the messages from that peer's queue.
 pub struct Body {
     peer: Arc<Peer>,
     connection: u64,

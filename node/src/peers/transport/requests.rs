@@ -70,8 +70,8 @@ fn needs_requests(peer: &Peer) -> bool {
     has_accepted(peer) && peer.outgoing.connections_if_none_is_open().is_some()
 }
 
-/// Whether this member receives from the peer. Only then may it send, because that shows that the two have compared
-/// their data directories, and that this member's is not an older copy.
+/// Returns whether the stream from the peer is up. This member may send only while it is, because an open stream proves
+/// that the two members have compared their data directories, and that this member's directory is not an older copy.
 fn has_accepted(peer: &Peer) -> bool {
     !peer.gone.load(Relaxed) && peer.incoming.since.lock().is_some()
 }

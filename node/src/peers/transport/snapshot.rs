@@ -122,7 +122,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
 
 /// The value that the progress counter `moved` gets once the last piece of the snapshot has been sent.
 const ALL: u64 = u64::MAX;
-/// How often the sender checks whether data still moves.
+/// The interval at which the sender checks whether the transfer is making progress.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Completes when no answer can be expected any more:
@@ -159,7 +159,7 @@ pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, mov
     struct Sending {
         head: Option<Vec<u8>>,
         encoder: Option<SnapshotEncoder>,
-        /// Checksum of the pieces so far, if the peer expects one.
+        /// The checksum of the pieces so far, if the peer expects one.
         checksum: Option<Checksum>,
         moved: Arc<AtomicU64>,
     }
@@ -186,8 +186,8 @@ pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, mov
 
 /// Receives a snapshot and passes it to the replica. Returns the answer for the leader.
 pub async fn take(context: &Context, body: Incoming, checksum: bool) -> (StatusCode, String) {
-    // Receive in a separate task, because a request's future is dropped at any await when its connection breaks. The
-    // slot would then stay taken for ever, and the temporary file would stay on disk.
+    // Receive in a separate task, because a request's future can be dropped at any await when its connection breaks.
+    // That would block the slot for receiving snapshots for ever, and leave the temporary file on disk.
     let own = context.clone();
     let taking = tasks::spawn_for(async move {
         let result = take_in(&own, body, checksum).await;
@@ -247,7 +247,8 @@ struct Source<'a> {
     body: Incoming,
     /// Bytes that arrived but were not read yet.
     ahead: BytesMut,
-    /// The permit to receive. `None` until the message has told the snapshot's term.
+    /// The permit to receive a snapshot. `None` until the raft message at the start of the body has been read, because
+    /// the permit depends on that message's term.
     permit: Option<Permit>,
 }
 

@@ -19,7 +19,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// The token's caller, or `None` if the token is not valid at this time since the Unix epoch.
+    /// Returns the token's caller, or `None` if the token is not valid at this time since the Unix epoch.
     pub fn caller_at(&self, wall: Duration) -> Option<Caller> {
         (self.not_before..self.expiry).contains(&wall.as_secs_f64()).then(|| self.caller.clone())
     }

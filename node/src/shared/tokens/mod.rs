@@ -16,7 +16,7 @@ pub struct Issuer {
     pub simple: SimpleTokens,
     /// See [`Host::secret`](crate::runtime::host::Host::secret).
     secret: [u8; 32],
-    /// How often [`Issuer::random`] was called.
+    /// The number of calls of [`Issuer::random`] so far.
     drawn: AtomicU64,
 }
 

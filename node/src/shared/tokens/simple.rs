@@ -1,4 +1,4 @@
-//! Simple tokens: 16 random letters, a dot, and the index before the entry of the log-in.
+//! Simple tokens. Each consists of 16 random letters, a dot, and the log index of its log-in entry minus one.
 //!
 //! As in etcd's `server/auth/simple_token.go`, each member keeps them in memory, and forgets one that it has not seen
 //! for some time. The client then logs in again.
@@ -8,7 +8,7 @@ use detcd_core::{limits::SIMPLE_TOKENS_MAX, state_machine::auth::Login, types::I
 use parking_lot::Mutex;
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-/// How many stored tokens are checked for their expiry when one is added.
+/// The number of stored tokens that are checked for expiry each time that a token is added.
 const CHECKED_AT_ONCE: usize = 4;
 
 pub struct SimpleTokens {
@@ -28,7 +28,7 @@ struct Known {
     next: Index,
 }
 
-/// The random part of a new token.
+/// Returns the random part of a new token.
 pub fn secret(random: [u8; 32]) -> String {
     let letter = |pair: &[u8]| LETTERS[usize::from(u16::from_le_bytes([pair[0], pair[1]])) % LETTERS.len()];
     random.chunks(2).map(letter).map(char::from).collect()
@@ -38,7 +38,7 @@ pub fn token_of(login: &Login) -> String {
     format!("{}.{}", login.secret, login.index.0 - 1)
 }
 
-/// The random part of a token, and the index of its entry.
+/// Splits a token into its random part and the log index of its log-in entry.
 pub fn parse(token: &str) -> Option<(&str, Index)> {
     let (secret, before) = token.split_once('.')?;
     Some((secret, Index(before.parse::<u64>().ok()?.checked_add(1)?)))

@@ -56,7 +56,7 @@ pub async fn check(
     Err(Failure::DamagedFile { path: dir.join(name), reason })
 }
 
-/// Whether one of these checksums matches a file that a member would write for this state machine.
+/// Returns whether one of these checksums matches a file that a member would write for this state machine.
 async fn is_of_same_data(state_machine: &StateMachine, known: &BTreeSet<String>) -> bool {
     let snapshot = || Snapshot(Box::new(state_machine.clone()));
     for mut encoder in [SnapshotEncoder::of(snapshot()).await, SnapshotEncoder::of_stopping_member(snapshot()).await] {

@@ -32,12 +32,12 @@ struct Encoding {
 }
 
 impl SnapshotEncoder {
-    /// An encoder for a member that keeps running, to write a checkpoint or to send to a peer.
+    /// Returns an encoder for a member that keeps running, to write a checkpoint or to send to a peer.
     pub async fn of(snapshot: Snapshot) -> SnapshotEncoder {
         SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), CHUNK_BYTES, None).await
     }
 
-    /// An encoder for the last checkpoint before a member stops.
+    /// Returns an encoder for the last checkpoint before a member stops.
     pub async fn of_stopping_member(snapshot: Snapshot) -> SnapshotEncoder {
         SnapshotEncoder::start(move || View::new(*snapshot.0), LARGE_CHUNK_BYTES, None).await
     }
@@ -59,7 +59,7 @@ impl SnapshotEncoder {
         SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding), ahead: None, limit }
     }
 
-    /// The length of the file in bytes.
+    /// Returns the length of the file in bytes.
     pub fn total_len(&self) -> u64 {
         self.total_len
     }

@@ -27,7 +27,7 @@ impl Checksum {
         self.0.update(bytes);
     }
 
-    /// The checksum of all bytes so far, in the byte order in which `xxhsum` prints it.
+    /// Returns the checksum of all bytes so far, in the byte order in which `xxhsum` prints it.
     pub fn bytes(&self) -> [u8; Checksum::BYTES] {
         self.0.digest128().to_be_bytes()
     }
@@ -68,7 +68,7 @@ impl NewFile {
         self.offset
     }
 
-    /// The checksum of what was appended.
+    /// Returns the checksum of what was appended.
     pub fn checksum(&self) -> [u8; Checksum::BYTES] {
         self.checksum.bytes()
     }

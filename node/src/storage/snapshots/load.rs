@@ -25,7 +25,7 @@ use crate::{
     storage::disk::failed,
 };
 
-/// Bytes of a chunk, which is the unit of reads.
+/// The size of a chunk in bytes. The file is read in whole chunks.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The number of chunks to keep in memory while loading a file that etcd wrote, whose pages are in no order.
 const CHUNKS_KEPT: usize = 64;
@@ -72,14 +72,14 @@ enum ParserStatus {
 /// The chunks of the file that are in memory.
 struct Chunks {
     file_bytes: u64,
-    /// How many are kept.
+    /// The number of chunks to keep in memory.
     limit: usize,
     /// The chunks, by offset.
     kept: BTreeMap<u64, Bytes>,
     /// The offsets of the chunks, oldest first.
     order: VecDeque<u64>,
-    /// The offsets of the chunks that the requested slice spans. A value may be larger than all chunks that are usually
-    /// kept.
+    /// The offsets of the chunks that the requested slice spans. These chunks are never evicted, because a single value
+    /// may span more than `limit` chunks.
     needed: RangeInclusive<u64>,
 }
 
@@ -295,7 +295,7 @@ impl Parser {
 }
 
 impl Chunks {
-    /// A slice of the file. The error is the offset of a missing chunk.
+    /// Returns a slice of the file. If a chunk of it is not in memory, the error is that chunk's offset.
     fn slice(&mut self, offset: u64, len: usize) -> Result<Bytes, u64> {
         let chunk_of = |at: u64| at / CHUNK_BYTES * CHUNK_BYTES;
         assert!(len > 0 && offset + len as u64 <= self.file_bytes, "the reader stays within the file");

@@ -71,7 +71,7 @@ pub struct Snapshots {
     shared: Arc<Shared>,
 }
 
-/// What the clones of [`Snapshots`] share.
+/// The state that the clones of [`Snapshots`] share.
 struct Shared {
     _dir: Lock,
     /// The lock on `db`, or `None` while there is no `db`.
@@ -82,12 +82,12 @@ struct Shared {
     claims_to_be_complete: AtomicBool,
     /// See [`Snapshots::is_damaged`].
     is_damaged: AtomicBool,
-    /// A task holds this lock from its first rename until it has synced the directory. Otherwise its failed sync could
-    /// lose the names that another task has changed meanwhile, and the next sync would not write them.
+    /// The lock that a task holds from its first rename until it has synced the directory. Without it, one task's
+    /// failed sync could lose the renames of another task, and that task's own sync would not write them again.
     renaming: AsyncMutex<()>,
     /// The indexes of snapshots that are being received, or wait to be used or dropped.
     received: Mutex<BTreeSet<Index>>,
-    /// How many temporary names were given.
+    /// The number of temporary names that were handed out so far.
     temporary_names: AtomicU64,
     /// The temporary files of earlier processes, until they are removed.
     unfinished: Mutex<Vec<String>>,
@@ -170,14 +170,14 @@ impl Snapshots {
         Ok(LogStart::of_file(&bytes))
     }
 
-    /// Whether the directory has a snapshot from which a member restarts.
+    /// Returns whether the directory has a snapshot from which a member restarts.
     pub async fn has_snapshot(&self) -> Result<bool, Failure> {
         let names = self.names().await.map_err(|error| failed("list", &self.dir, error))?;
         Ok(has_db(&names))
     }
 
-    /// A name that no other task uses. Each name has its own number, and the temporary files of earlier processes were
-    /// removed at the start.
+    /// Returns a name that no other task uses. Each name has its own number, and the temporary files of earlier
+    /// processes were removed at the start.
     fn temporary_name(&self, kind: &str) -> String {
         format!("tmp-{}.{kind}", self.shared.temporary_names.fetch_add(1, Relaxed))
     }
@@ -193,8 +193,8 @@ impl Snapshots {
         }
     }
 
-    /// Loads the snapshot that is probably in use, before the log is read. Changes nothing. `None` if only the log can
-    /// tell which one is in use.
+    /// Loads the snapshot that is probably in use, before the log is read. Changes nothing. Returns `None` if only the
+    /// log can tell which one is in use.
     pub async fn preload(&self) -> Option<Result<Loaded, Failure>> {
         let names = self.names().await.ok()?;
         let has_received = names.iter().any(|name| snap::parse_db_name(name).is_some());
@@ -250,14 +250,14 @@ impl Snapshots {
         &self.dir
     }
 
-    /// The index of the snapshot from which the member restarts; 0 if there is none. `db` may be newer if the disk
-    /// failed while a checkpoint got its final names.
+    /// Returns the index of the snapshot from which the member restarts; 0 if there is none. `db` may be newer if the
+    /// disk failed while a checkpoint got its final names.
     pub fn index_in_use(&self) -> Index {
         Index(self.shared.index_in_use.load(Relaxed))
     }
 
-    /// Whether `db` can pass for a complete backup, because it is not marked as the checkpoint of a running member.
-    /// That is the case if this member wrote it as it stopped, or if etcd wrote it.
+    /// Returns whether `db` can pass for a complete backup, because it is not marked as the checkpoint of a running
+    /// member. That is the case if this member wrote it as it stopped, or if etcd wrote it.
     pub fn claims_to_be_complete(&self) -> bool {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
@@ -271,7 +271,7 @@ impl Snapshots {
         verified.inspect_err(|_| self.shared.is_damaged.store(true, Relaxed))
     }
 
-    /// Whether [`Snapshots::verify`] has failed since `db` was written.
+    /// Returns whether [`Snapshots::verify`] has failed since `db` was written.
     pub fn is_damaged(&self) -> bool {
         self.shared.is_damaged.load(Relaxed)
     }
@@ -453,7 +453,7 @@ pub(super) fn record_of(state_machine: &StateMachine) -> SnapshotRecord {
     SnapshotRecord { index: state_machine.applied(), term: state_machine.applied_term(), configuration }
 }
 
-/// The content of the `.snap` file of a snapshot.
+/// Returns the content of the `.snap` file of a snapshot.
 fn snap_file(state_machine: &StateMachine, record: &SnapshotRecord) -> Vec<u8> {
     let data = v2store::write(&state_machine.membership, state_machine.cluster_version.as_deref());
     let conf_state = state_machine.membership.conf_state();

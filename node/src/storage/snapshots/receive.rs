@@ -8,7 +8,7 @@ use detcd_core::{consensus::Message, format::snap, replica::Snapshot, types::Ind
 use super::{Checksum, NewFile, Snapshots, load, record_of, snap_file};
 use crate::{error::Failure, long_work::background};
 
-/// Bytes that are collected before a write.
+/// The number of bytes that are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum ReceiveError {
 
 /// The source of a snapshot's bytes.
 pub trait Pieces: Send {
-    /// The next bytes; `None` at the end, an error if the stream broke off.
+    /// Returns the next bytes; `None` at the end, an error if the stream broke off.
     fn next(&mut self) -> impl Future<Output = Option<Result<Bytes, String>>> + Send;
 }
 
@@ -133,7 +133,7 @@ async fn keep(snapshots: &Snapshots, [db, snap]: &[String; 2], snapshot: &Snapsh
     disk.sync_dir(dir).await
 }
 
-/// Writes the received bytes except the last ones, because they may be the checksum.
+/// Writes received bytes to the file. It holds back the most recent bytes, because they may be the trailing checksum.
 struct Sink {
     file: NewFile,
     buffer: Vec<u8>,

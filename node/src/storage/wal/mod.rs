@@ -71,13 +71,13 @@ pub struct Wal {
     buffer: Vec<u8>,
     hard_state: HardState,
     last: Index,
-    /// Sequence number and first index of every segment. The last one is being written.
+    /// The sequence number and first index of every segment. The last one is being written.
     segments: VecDeque<(u64, Index)>,
     /// The index of the last snapshot record. The entries up to here are not needed any more.
     snapshot_index: Index,
-    /// Bytes written since the last snapshot record.
+    /// The number of bytes written since the last snapshot record.
     bytes_since_snapshot: u64,
-    /// After recovery: the last segment. `None` once [`Wal::rewrite_tail`] has repaired it.
+    /// The last segment as recovery has read it. `None` once [`Wal::rewrite_tail`] has repaired it.
     unrepaired_tail: Option<Tail>,
     pub sync_timer: Option<SyncTimer>,
 }
@@ -86,25 +86,26 @@ pub struct Wal {
 pub struct OpenedLog {
     pub wal: Wal,
     pub metadata: Metadata,
-    /// What was recovered from the log, without the snapshot. If the log is long, it has only the last entries.
+    /// The state that was recovered from the log, without the snapshot. If the log is long, it has only the last
+    /// entries.
     pub recovered: Recovered,
     /// The snapshot that the log follows.
     pub start: LogStart,
-    /// The outline of the entries between `start` and `recovered`: the first entry of each term, and the entries that
-    /// say who the members are (see `replay.rs`).
+    /// The few entries that are kept from the part of the log between `start` and `recovered`: the first entry of each
+    /// term, and the entries that say who the members are (see `replay.rs`).
     outline: Vec<Entry>,
     /// A second reader, with which the same segments can be read again.
     pub again: LogReader,
 }
 
 impl OpenedLog {
-    /// The entries after the log's start and up to `last`. Where the log is not in memory, only its outline is
+    /// Returns the entries after the log's start and up to `last`. Where the log is not in memory, only its outline is
     /// returned, which is enough to tell the terms and the members.
     pub fn outline_until(&self, last: Index) -> Vec<Entry> {
         self.outline.iter().chain(&self.recovered.entries).take_while(|entry| entry.index <= last.0).cloned().collect()
     }
 
-    /// Whether the log has this entry, or begins right after it.
+    /// Returns whether the log has this entry, or begins right after it.
     pub fn has(&self, index: Index, term: Term) -> bool {
         let found = self.outline_until(index).last().map_or(self.start.term, |entry| Term(entry.term));
         (self.start.index..=self.recovered.last()).contains(&index) && found == term
@@ -124,7 +125,7 @@ pub struct Sizes {
     pub segment: u64,
     /// The number of segments to keep, although some may be obsolete; 0 keeps all.
     pub segments_kept: usize,
-    /// Bytes of committed entries that a restart keeps in memory.
+    /// The number of bytes of committed entries that a restart keeps in memory.
     pub tail: u64,
 }
 
@@ -135,7 +136,8 @@ pub struct NewSegment {
     pub first: Index,
 }
 
-/// The sequence number and first index of every segment in `dir`, in order. Empty if there is no log.
+/// Returns the sequence number and first index of every segment in `dir`, in order. The result is empty if there is no
+/// log.
 pub async fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(u64, Index)>, Failure> {
     let names = match disk.list(dir).await {
         Ok(names) => names,
@@ -185,8 +187,9 @@ impl Wal {
         })
     }
 
-    /// Reads the log after `start`, or without one, after the newest snapshot record. Returns `None` if the log does
-    /// not reach back to `start`, or has no snapshot record of it. The caller adds the snapshot to what is recovered.
+    /// Reads the log after `start`. If `start` is `None`, it reads the log after the newest snapshot record. Returns
+    /// `None` if the log does not reach back to `start`, or has no snapshot record of it. The caller adds the snapshot
+    /// to what is recovered.
     ///
     /// Changes nothing. [`Wal::rewrite_tail`] must follow before anything is appended.
     pub async fn open(
@@ -248,12 +251,12 @@ impl Wal {
         Segment { disk: &*self.disk, dir: &self.dir, sequence, first, size: self.sizes.segment }
     }
 
-    /// The path of the last segment.
+    /// Returns the path of the last segment.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Bytes written since the last snapshot record, which a restart would have to read.
+    /// Returns the number of bytes written since the last snapshot record, which a restart would have to read.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_since_snapshot
     }

@@ -23,7 +23,7 @@ use crate::{
     storage::disk::{failed, open_failed},
 };
 
-/// Bytes of one read, unless a record has more.
+/// The size of one read in bytes, unless a record is larger.
 const PART_BYTES: usize = 1 << 20;
 
 pub struct LogReader {
@@ -37,7 +37,7 @@ pub struct LogReader {
     /// See [`Replay::release`].
     kept_bytes: u64,
     pub replay: Replay,
-    /// Bytes of the records in the segments that have ended.
+    /// The number of bytes of the records in the segments that have ended.
     pub bytes: u64,
     /// The last segment, once it has ended.
     pub tail: Option<Tail>,
@@ -165,7 +165,8 @@ mod tests {
         Segment { disk, dir: Path::new(DIR), sequence: 0, first: Index(0), size: SIZE as u64 }
     }
 
-    /// The reader at the end of a segment that begins with `bytes`, and the number of entries that it has released.
+    /// Returns the reader at the end of a segment that begins with `bytes`, and the number of entries that it has
+    /// released.
     async fn read(disk: &Arc<Memory>, bytes: &[u8]) -> Result<(LogReader, usize), Failure> {
         segment(disk).create(bytes.to_vec()).await?;
         let mut reader = LogReader::new(disk.clone(), Path::new(DIR), vec![(0, Index(0))], Open::Write, 0);
@@ -178,7 +179,8 @@ mod tests {
 
     #[tokio::test]
     async fn parts_end_and_fail_where_the_whole_segment_does() {
-        // The first part ends in each field of the second entry's frame.
+        // Vary the size of the first entry, so that the first read ends in each field of the second entry's frame in
+        // turn.
         for before_end in (0..200).step_by(8) {
             let whole = records(&[PART_BYTES - 200 - before_end, 3 * PART_BYTES / 2, 9]);
             let second = records(&[PART_BYTES - 200 - before_end]).len();

@@ -22,9 +22,9 @@ pub struct Replay {
     metadata: Option<Metadata>,
     hard_state: HardState,
     log: Log,
-    /// Every snapshot record that counts.
+    /// The snapshot records that have taken effect, because a commit index has reached them.
     snapshots: Vec<WalSnapshot>,
-    /// The last snapshot record, while no commit index has reached it.
+    /// The last snapshot record, if no commit index has reached its index yet.
     pending: Option<PendingRecord>,
     pub crc: u32,
     read_any: bool,
@@ -47,7 +47,7 @@ pub struct Part {
     pub bytes: Bytes,
     /// The offset at which `bytes` begin. It is always the start of a sector.
     pub offset: usize,
-    /// Where the next frame begins.
+    /// The offset at which the next frame begins.
     pub next: usize,
     pub ends_file: bool,
 }
@@ -63,9 +63,9 @@ pub enum Progress {
 #[derive(Debug, Clone, Copy)]
 struct LogStart {
     index: Index,
-    /// Whether the index comes from the first entry, not from a snapshot record. Then a later entry may have a lower
-    /// index: the first segment that is read may begin in the middle of a history which a later leader replaced from an
-    /// earlier index on.
+    /// Whether the index was inferred from the first entry instead of read from a snapshot record. If so, a later entry
+    /// may have a lower index. That happens if the first segment that is read begins with entries which a later leader
+    /// has overwritten, starting at an earlier index.
     is_inferred: bool,
 }
 
@@ -75,7 +75,8 @@ struct PendingRecord {
     record: WalSnapshot,
     /// The offset of the record in the last segment, and the checksum up to there.
     position: Option<(usize, u32)>,
-    /// The log before the record, if that belongs to another history.
+    /// The log from before this record, if the record has invalidated it because it belongs to another history. It is
+    /// restored if the record is dropped.
     replaced: Option<Log>,
 }
 
@@ -227,8 +228,9 @@ impl Replay {
         }
     }
 
-    /// The log after `start`, or without one, after the newest snapshot record that counts. `None` if there is no such
-    /// record. If entries after that snapshot were released, the result begins after them.
+    /// Returns the log after `start`. If `start` is `None`, returns the log after the newest snapshot record that has
+    /// taken effect. Returns `None` if the log has no such record. If entries after that snapshot were released from
+    /// memory, the result begins after them.
     pub fn finish(&mut self, start: Option<Start>) -> Result<Option<(Metadata, Recovered, Start)>, String> {
         let metadata = self.metadata.ok_or("it has no record of the member's id")?;
         self.drop_pending();
@@ -266,14 +268,14 @@ impl Replay {
         Ok(Some((metadata, recovered, start)))
     }
 
-    /// The outline of the entries between the snapshot and the result of [`Replay::finish`].
+    /// Returns the outline of the entries between the snapshot and the result of [`Replay::finish`].
     pub fn into_outline(self) -> Vec<Entry> {
         self.log.outline
     }
 }
 
 impl Log {
-    /// The index right before the first entry that is in memory.
+    /// Returns the index right before the first entry that is in memory.
     fn floor(&self) -> Option<Index> {
         self.entries.front().map(|entry| Index(entry.index - 1)).or(self.before.map(|before| before.index))
     }
@@ -282,7 +284,7 @@ impl Log {
         self.entries.back().map(|entry| Index(entry.index)).or(self.before.map(|before| before.index))
     }
 
-    /// The term of an entry, also of a released one.
+    /// Returns the term of an entry, even if the entry was released from memory.
     fn term(&self, index: Index) -> Option<Term> {
         let entry = match index.0.checked_sub(self.floor()?.0 + 1) {
             Some(at) => self.entries.get(at as usize),
@@ -301,7 +303,7 @@ mod tests {
 
     use super::*;
 
-    /// A log of entries 1 to 3, all committed, followed by what `more` writes.
+    /// Returns a log of entries 1 to 3, all committed, followed by what `more` writes.
     fn log(more: impl FnOnce(&mut Writer, &mut Vec<u8>)) -> Bytes {
         let (mut writer, mut bytes) = (Writer::new(0), Vec::new());
         writer.begin(&mut bytes, Metadata { member: MemberId(1), cluster: ClusterId(2) }, None);
@@ -325,7 +327,8 @@ mod tests {
         WalSnapshot { index: Index(index), term: Term(2), conf_state: Some(Default::default()) }
     }
 
-    /// The index after which the log begins, the indexes of its entries, and the offset at which its records end.
+    /// Returns the index after which the log begins, the indexes of its entries, and the offset at which its records
+    /// end.
     fn read(bytes: &Bytes, start: u64) -> Option<(u64, Vec<u64>, usize)> {
         let mut replay = Replay::default();
         let end = replay.segment(bytes, true).unwrap();

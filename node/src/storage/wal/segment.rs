@@ -44,7 +44,7 @@ pub struct Tail {
 /// A range of a segment.
 pub struct Piece {
     offset: usize,
-    /// How many of its bytes belong to the records.
+    /// The number of bytes of this piece that belong to the segment's records.
     used: usize,
     content: Content,
 }
@@ -67,7 +67,7 @@ impl Tail {
         Tail { file, length, pieces, end }
     }
 
-    /// Whether anything but zeros follows the records.
+    /// Returns whether anything but zeros follows the records.
     async fn is_torn(&self) -> io::Result<bool> {
         for offset in (self.end..self.length).step_by(READ_BYTES) {
             let bytes = self.file.read_at(offset as u64, READ_BYTES.min(self.length - offset)).await?;
@@ -125,9 +125,9 @@ impl Segment<'_> {
     /// Rewrites an existing segment. After its records only zeros remain. If the disk has no room for a second file,
     /// the old one is repaired in place.
     ///
-    /// Even a repair in place first creates the empty temporary file, so the disk must have room for that. The reason
-    /// is the rename that gave the segment its name: if the directory sync after it failed, a later sync makes it
-    /// durable only after its source or target name has changed again.
+    /// Even a repair in place first creates the empty temporary file, so the disk must have room for that. This makes
+    /// sure that the rename which gave the segment its name becomes durable: if the directory sync after that rename
+    /// failed, a later sync helps only after the source or target name has changed again.
     pub async fn rewrite_tail(&self, tail: &Tail) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {

@@ -29,8 +29,8 @@ pub struct Compared {
     pub is_confirmed: bool,
 }
 
-/// Whether two hashes show that the data differs. `other` may match either the hash or the alternative hash of `own`.
-/// An alternative hash of `other` is not considered.
+/// Returns whether two hashes show that the data differs. The data counts as equal if `other` matches either the hash
+/// or the alternative hash of `own`. An alternative hash of `other` is not considered.
 pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
     own.compacted == other.compacted && own.hash != other.hash && own.alternative != Some(other.hash)
 }
@@ -88,31 +88,31 @@ impl Comparison {
         self.with(Standing::Same).any(|same| same == member)
     }
 
-    /// The members whose data is wrong. Member 0 stands for the whole cluster, if no quorum has the same data.
+    /// Returns the members whose data is wrong. Member 0 stands for the whole cluster, if no quorum has the same data.
     pub fn corrupt(&self) -> Vec<MemberId> {
         self.with(Standing::Differs).chain(self.with(Standing::Disputed).take(1).map(|_| MemberId(0))).collect()
     }
 
-    /// Whether a quorum has the same data as this member.
+    /// Returns whether a quorum has the same data as this member.
     pub fn quorum_agrees_with(&self, membership: &Membership, member: MemberId) -> bool {
         self.is_same(member) && membership.voters().filter(|voter| self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Whether the other voters include a quorum with the same data, so that this member is not needed.
+    /// Returns whether the other voters include a quorum with the same data, so that this member is not needed.
     pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Whether the data of `member` is wrong beyond doubt: it is confirmed (it once matched the data of all members),
-    /// and a quorum of voters whose data is confirmed too now agrees on other data. A single voter does not count as
-    /// such a quorum. In any other case the member may have the last correct data.
+    /// Returns whether the data of `member` is wrong beyond doubt: it is confirmed (it once matched the data of all
+    /// members), and a quorum of voters whose data is confirmed too now agrees on other data. A single voter does not
+    /// count as such a quorum. In any other case the member may have the last correct data.
     pub fn convicts(&self, membership: &Membership, member: MemberId) -> bool {
         let is = |id, standing| self.members.get(&id).is_some_and(|it| it.is_confirmed && it.standing == standing);
         let witnesses = membership.voters().filter(|voter| is(voter.id, Standing::Same)).count();
         is(member, Standing::Differs) && witnesses >= quorum(membership).max(2)
     }
 
-    /// Whether a member has answered with a hash that cannot be compared, because a compaction came in between.
+    /// Returns whether a member has answered with a hash that cannot be compared, because a compaction came in between.
     pub fn met_compaction(&self) -> bool {
         self.members.values().any(|member| member.has_answered && member.standing == Standing::Unknown)
     }
@@ -134,7 +134,7 @@ mod tests {
 
     const PRESENT: Revision = Revision(9);
 
-    /// A membership with ids from 1 on. The last members are learners.
+    /// Returns a membership with ids from 1 on. The last members are learners.
     fn members(voters: u64, learners: u64) -> Membership {
         let member = |id| Member { is_learner: id > voters, ..Member::undescribed(MemberId(id)) };
         Membership::restore((1..=voters + learners).map(member).collect(), Default::default()).unwrap()

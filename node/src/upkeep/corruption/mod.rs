@@ -303,10 +303,12 @@ async fn ask_to_compare(
     (member.id, answer)
 }
 
-/// Whether to ask the peer again, this time for the hash at its current revision. This is needed if the store was
-/// compacted at the very revision that is compared: asked for that revision, a member returns the hash from before the
-/// compaction, whereas its current hash is the one after it. An etcd member is not asked again if no keys are left,
-/// because its current hash is then wrong until it has removed the old rows.
+/// Returns whether to ask the peer again, this time for the hash at its current revision. That is needed if the store
+/// was compacted at exactly the revision that is being compared. A request for that revision gives the hash from before
+/// the compaction, whereas a request for the current revision gives the hash after it.
+///
+/// An etcd member is not asked again if no keys are left, because its current hash is wrong in that case until it has
+/// removed the old rows.
 fn needs_present_hash(own: HistoryHash, answer: PeerHash) -> bool {
     let may_be_wrong = answer.run.is_none() && own.alternative.is_some();
     own.compacted == own.revision && answer.hash.compacted < own.compacted && !may_be_wrong

@@ -1,4 +1,4 @@
-//! Which certificates a member accepts.
+//! Tests which certificates a member accepts.
 use rcgen::{
     CertificateRevocationListParams, KeyIdMethod, PKCS_ECDSA_P521_SHA512, RevokedCertParams, SerialNumber,
     date_time_ymd,

@@ -63,7 +63,7 @@ impl TestCa {
         IdentityFiles { cert: named("--cert", cert_path), key: named("--key", key_path) }
     }
 
-    /// The TLS flags of a member whose certificate is of this CA.
+    /// Returns the TLS flags of a member whose certificate is of this CA.
     fn member(&self, name: &str, hosts: &[&str]) -> TlsFlags {
         let side = ListenerFlags {
             listens: true,
@@ -301,7 +301,7 @@ async fn clients_may_use_tls_12_and_13_and_negotiate_http() {
     }
 }
 
-/// A connection that sends nothing.
+/// Returns a connection that sends nothing.
 async fn idle_connection(address: SocketAddr) -> TcpStream {
     TcpStream::connect(address).await.unwrap()
 }

@@ -34,7 +34,7 @@ fn with(mut params: CertificateParams, extensions: Extensions<'_>) -> Certificat
     params
 }
 
-/// A member with a certificate of an intermediate CA. All three certificates have critical extensions.
+/// Returns a member with a certificate of an intermediate CA. All three certificates have critical extensions.
 fn member(root: Extensions<'_>, intermediate: Extensions<'_>, own: Extensions<'_>) -> (TestCa, TlsFlags) {
     let ca = TestCa::with(with(CertificateParams::new([]).unwrap(), root), "root");
     let mut params = with(CertificateParams::new([]).unwrap(), intermediate);

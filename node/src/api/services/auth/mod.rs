@@ -32,7 +32,8 @@ use crate::{
     shared::tokens::{jwt, simple},
 };
 
-/// The change that a method asks for. `None` if it asks for none.
+/// Decodes a request into the change to users, roles or authentication that it asks for. Returns `None` if the method
+/// makes no such change.
 async fn change_of(method: &str, message: Bytes, decoders: &Budget) -> Result<Option<AuthChange>, Status> {
     Ok(Some(match method {
         "AuthEnable" => AuthChange::Enable,
@@ -150,8 +151,8 @@ impl Api {
             drop(checked);
             deadline.pause_for(self.check_password(password.clone(), hash)).await.map_err(refuse)?;
             let token = self.issue_token(deadline, &self.overview.auth(), &name, trace).await?;
-            // If the password was changed meanwhile, the client does not get this token, and the password is checked
-            // again.
+            // Return the token only if the password has not changed since it was checked. Otherwise loop, and check the
+            // password again.
             if self.overview.auth().accepts_login(&name, checked_revision) {
                 let response = pb::AuthenticateResponse { header: Some(self.present_header()), token };
                 return Ok(Answer::encoded(response.encode_to_vec()));

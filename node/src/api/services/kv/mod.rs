@@ -43,7 +43,7 @@ use crate::{
     shared::inbox::View,
 };
 
-/// Interval between two checks whether a compaction has removed everything.
+/// The interval between two checks whether a compaction has removed everything.
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
 /// Answers of up to this many bytes are sent without first reserving memory for them (see `unsent.rs`).
 const SHORT_BYTES: usize = 4 << 10;
@@ -174,8 +174,8 @@ impl Api {
         .await
     }
 
-    /// The view to answer a query from. As in etcd, a new member does not answer until it has caught up, because all
-    /// keys would seem to be gone.
+    /// Returns the view to answer a query from. As in etcd, a new member does not answer until it has caught up,
+    /// because all keys would seem to be gone.
     async fn current(&self, who: &Credentials, query: &Query) -> Result<View, RequestError> {
         if query.is_serializable() && !self.overview.is_new() {
             self.gate.serializable_view(who, query.action()).await
@@ -254,8 +254,8 @@ impl Api {
     }
 }
 
-/// The error for a write that was applied, but whose answer cannot be sent. Clients would take the original code of
-/// `status` for a rejection, and write again.
+/// Returns the error for a write that was applied, but whose answer cannot be sent. Clients would take the original
+/// code of `status` for a rejection, and write again.
 fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
 }

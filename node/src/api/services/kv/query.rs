@@ -19,7 +19,8 @@ pub enum Query {
     Txn(Txn),
 }
 
-/// Whether the transaction needs no log entry. As in etcd's `IsTxnReadonly`, a nested transaction counts as a write.
+/// Returns whether the transaction needs no log entry. As in etcd's `IsTxnReadonly`, a nested transaction counts as a
+/// write.
 pub fn reads_only(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| matches!(op, Op::Range(_)))
 }
@@ -46,7 +47,7 @@ impl Query {
         self.ranges().all(|range| range.serializable)
     }
 
-    /// An upper bound for the number of records that the query looks at.
+    /// Returns an upper bound for the number of records that the query looks at.
     pub fn work(&self, view: &StateMachine) -> usize {
         match self {
             Query::Range(range) | Query::RangeStream(range) => view.store.range_cost(&range.range, &range.options),
@@ -54,7 +55,7 @@ impl Query {
         }
     }
 
-    /// An upper bound for the number of records in the answer.
+    /// Returns an upper bound for the number of records in the answer.
     pub fn returned(&self, view: &StateMachine) -> usize {
         self.ranges().map(|range| view.store.range_len_max(&range.range, &range.options)).sum()
     }

@@ -212,7 +212,7 @@ fn alarm_to_proto(Alarm { kind, member }: Alarm) -> AlarmMember {
     AlarmMember { member_id: member.0, alarm: kind.0 }
 }
 
-/// The alarm as Go prints its message.
+/// Formats the alarm as Go prints its protobuf message.
 fn alarm_text(Alarm { kind, member }: Alarm) -> String {
     let kind = AlarmType::try_from(kind.0).map_or_else(|_| kind.0.to_string(), |kind| kind.as_str_name().to_owned());
     format!("memberID:{} alarm:{kind} ", member.0)

@@ -13,7 +13,7 @@ use crate::{
     storage::snapshots::SnapshotEncoder,
 };
 
-/// Bytes of the snapshot in one message, as in etcd.
+/// The number of bytes of the snapshot in one message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
 
 struct Sending {

@@ -73,7 +73,7 @@ impl Answers {
         }
     }
 
-    /// The next message as JSON, or `None` at the end of the call.
+    /// Returns the next message as JSON, or `None` at the end of the call.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let mut room = None;
         loop {
@@ -124,7 +124,7 @@ impl Answers {
             .map_err(|error: prost::DecodeError| Status::internal(error.to_string()))
     }
 
-    /// The remaining messages, one per line. If the call fails, the last line is the error.
+    /// Turns the remaining messages into a stream of JSON lines. If the call fails, the last line is the error.
     pub fn into_lines(self) -> impl Stream<Item = Bytes> + Send {
         stream::unfold(Some(self), |answers| async {
             let mut answers = answers?;
@@ -136,8 +136,8 @@ impl Answers {
     }
 }
 
-/// The gRPC metadata for these HTTP headers. As in etcd, the call gets the header `authorization`, and each header
-/// `grpc-metadata-NAME` as `NAME`.
+/// Returns the gRPC metadata for these HTTP headers. As in etcd, the call gets the header `authorization`, and each
+/// header `grpc-metadata-NAME` as `NAME`.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {

@@ -85,12 +85,12 @@ const LONG_BYTES: usize = 64 << 10;
 /// several times as much.
 pub const UNSENT_JSON_BYTES_MAX: usize = 64 << 20;
 
-/// Whether this module answers requests for the path.
+/// Returns whether this module answers requests for the path.
 pub fn has(path: &str) -> bool {
     below(path).is_some()
 }
 
-/// The part of the path after `/v3/`, or after `/v3beta/`, which is etcd 3.3's name for it.
+/// Returns the part of the path after `/v3/`, or after `/v3beta/`, which is etcd 3.3's name for it.
 fn below(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
@@ -151,8 +151,8 @@ fn succeeded(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static, part_
     response
 }
 
-/// The HTTP response for a failed call. It follows grpc-gateway's `handleForwardResponseStreamError` for a stream, and
-/// its `DefaultHTTPErrorHandler` otherwise.
+/// Returns the HTTP response for a failed call. It follows grpc-gateway's `handleForwardResponseStreamError` for a
+/// stream, and its `DefaultHTTPErrorHandler` otherwise.
 fn failed(status: &Status, is_stream: bool) -> Response<Body> {
     let text = if is_stream { error_line(status) } else { error(status).to_string() };
     let mut response = response(http_status(status.code()), Body::new(Full::new(Bytes::from(text))));
@@ -165,7 +165,7 @@ fn failed(status: &Status, is_stream: bool) -> Response<Body> {
     response
 }
 
-/// The last line of a stream that has failed.
+/// Returns the last line of a stream that has failed.
 fn error_line(status: &Status) -> String {
     format!("{}\n", json!({ "error": error(status) }))
 }

@@ -16,8 +16,8 @@ use crate::api::{
     json::ObjectEnd,
 };
 
-/// Each time this many bytes of a request's JSON have been converted, one object is converted on another thread. That
-/// lets the connection's thread serve other clients in between.
+/// The number of JSON bytes that a request may convert on its connection's thread in a row. The object that exceeds
+/// this is converted on another thread, which lets the connection's thread serve other clients in between.
 const CONVERTED_BYTES_MAX: usize = 8 << 10;
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
@@ -27,7 +27,7 @@ pub struct Requests<B> {
     has_ended: bool,
     /// The text that was received and not yet converted to a message.
     text: BytesMut,
-    /// The end of the first object in `text`.
+    /// The scanner that finds the end of the first JSON object in `text`.
     end: ObjectEnd,
     kind: MessageDescriptor,
     /// Whether the call takes a stream of messages. If not, it takes one, which is empty if the body is.
@@ -95,7 +95,7 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
         Ok([&prefix(message.len())?[..], &message].concat().into())
     }
 
-    /// The body of the gRPC request.
+    /// Turns the JSON objects into the body of a gRPC request.
     pub fn into_body(self) -> Body
     where
         B: Send + 'static,

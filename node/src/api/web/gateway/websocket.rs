@@ -55,7 +55,7 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 /// The most pings that may wait for their pongs. Beyond that, the oldest pings get no pong (RFC 6455, 5.5.3).
 const PINGS_MAX: usize = 16;
 
-/// Keeps the WebSocket of a connection until hyper has sent the answer to its handshake.
+/// Holds an accepted WebSocket until hyper has sent the response to the upgrade request.
 #[derive(Default)]
 pub struct Accepted(Mutex<Option<WebSocket>>);
 
@@ -122,7 +122,7 @@ fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?.split_once("Bearer,")?.1.trim().parse().ok()
 }
 
-/// The first cookie `token`, as Go's `readCookies` reads it. Other cookies may have any bytes.
+/// Returns the first cookie `token`, as Go's `readCookies` reads it. Other cookies may have any bytes.
 fn cookie(headers: &HeaderMap) -> Option<HeaderValue> {
     let mut cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     cookies.find_map(|cookie| {
