@@ -12,8 +12,8 @@ use std::{
 
 use protox::prost_reflect::DescriptorPool;
 
-/// The messages that code reads or writes by hand, with `detcd_proto::wire`. They get a constant for the number of each
-/// field.
+/// The protobuf messages that detcd encodes or decodes by hand, with `detcd_proto::wire`. A constant is generated for
+/// each of their field numbers.
 const BY_HAND: &[&str] = &[
     "etcdserverpb::AuthUserAddRequest",
     "etcdserverpb::AuthUserChangePasswordRequest",
@@ -77,7 +77,7 @@ fn field_numbers(types: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     Ok(code)
 }
 
-/// Generates the gRPC services apart from their messages, because the core needs only those.
+/// Generates the gRPC services separately from their messages, because the core needs only the messages.
 fn generate_services(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let services = ["etcd/rpc.proto", "etcd/lock.proto", "etcd/election.proto", "health.proto"];
     let mut files = protox::Compiler::new([proto])?;

@@ -37,8 +37,8 @@ pub fn set_cfgs(tests: &Path) {
     }
 }
 
-/// Whether the reference etcd is installed. CI does not call this, so that building etcd there does not make cargo
-/// rebuild the tests.
+/// Returns whether the reference etcd is installed. CI does not call this, so that building etcd there does not make
+/// cargo rebuild the tests.
 fn has_etcd(tests: &Path) -> bool {
     println!("cargo::rerun-if-env-changed=DETCD_REFERENCE_ETCD");
     // If the user has named a directory, it must contain etcd, so the tests are not ignored.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// The report lists at most this many checks that never ran.
 const SHOWN: usize = 10;
 
-/// Each kind is named after the method of `World` that creates the check.
+/// The kinds of checks. Each is named after the method of `World` that creates the check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Exclusive,
@@ -42,9 +42,9 @@ impl Kind {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Identity {
     Name(Arc<str>),
-    /// `holds` and `in_time` create a new check at each call, so their checks are identified by the place of the call
-    /// in the source code. Their names would not do, because the run may end before the check with the last name has
-    /// run.
+    /// Identifies a check by the place of its call in the source code. `holds` and `in_time` use this, because they
+    /// create a new check at each call. Identifying those checks by name would not do, because the run may end before
+    /// the most recently named one has run.
     Place(&'static Location<'static>),
 }
 
@@ -72,7 +72,7 @@ pub struct Check {
     pub name: Arc<str>,
 }
 
-/// A test names here the checks that must run, and those that need not.
+/// The names of the checks that a test requires to run, and of the checks that it allows not to run.
 #[derive(Debug, Clone, Default)]
 pub struct Expected {
     pub must_run: BTreeSet<String>,

@@ -22,11 +22,11 @@ const NOTES_SHOWN: usize = 8;
 /// A `Failure` describes the first run that failed. Its `Display` output is the whole report.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    /// The run with this seed failed.
+    /// The seed of the run that failed.
     pub seed: u64,
-    /// This text says what went wrong first.
+    /// A description of the first thing that went wrong.
     pub why: String,
-    /// This is true if a second run did exactly the same. Otherwise the report says why not.
+    /// Whether a second run of the seed behaved exactly like the first. If it did not, the report says why.
     pub repeats: bool,
     report: String,
 }

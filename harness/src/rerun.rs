@@ -21,8 +21,8 @@ use detcd_sim_core::{
 
 use crate::{environment::Replay, shrink::Attempt};
 
-/// This environment variable is set in the new process. Its value is the number of the call of `Test::run` or
-/// `Test::failure` that must print its trace.
+/// The environment variable that tells a child process to repeat a run. A test may call `Test::run` or `Test::failure`
+/// several times, and the value says which of these calls must print its trace.
 const RERUN: &str = "DETCD_RERUN";
 /// These two lines enclose a trace, because the test may print to standard output, too.
 const BEGIN: &str = "\ndetcd-test: a trace begins\n";
@@ -30,7 +30,7 @@ const END: &str = "\ndetcd-test: the trace ends\n";
 /// The most times that a failed run is repeated. Once is not enough, because a run that depends on a single random
 /// choice often comes out the same by luck.
 const ROUNDS_MAX: usize = 5;
-/// No further repetition of the run begins after this time.
+/// The time limit for repeating a failed run. No further repetition begins once it has passed.
 const ROUNDS_TIME: Duration = Duration::from_secs(2);
 /// The time limit of the process that repeats the run is the time that the test has taken so far, plus this. The limit
 /// is needed because that process may wait for something that this process holds, such as a file lock.
@@ -46,7 +46,7 @@ These are the usual causes, in your code or in a dependency:
 - addresses in memory, or ids of processes, threads and tasks";
 
 thread_local! {
-    /// This is the latest call in this thread. Each test has a thread of its own.
+    /// The latest call of `Test::run` or `Test::failure` in this thread. Each test has a thread of its own.
     static LATEST: Cell<Option<Call>> = const { Cell::new(None) };
 }
 
@@ -62,7 +62,7 @@ pub struct Call {
 /// A `Rerun` is the result of the attempt to reproduce a failure.
 pub struct Rerun {
     pub is_same: bool,
-    /// The report ends with this line.
+    /// The last line of the failure report.
     pub summary: String,
     /// The report begins with this text if the second run was different.
     pub warning: Option<String>,
@@ -152,8 +152,8 @@ impl Rerun {
     }
 }
 
-/// Returns a line for each event, one for the result and one for the hash. Because of the last two, one trace is never
-/// a prefix of another.
+/// Returns the run as text: a line for each event, then a line for the result and one for the hash. Those two final
+/// lines ensure that one trace is never a prefix of another.
 fn trace(run: &Run) -> String {
     let result = match symptoms(run).first() {
         // Only the first line of the message is used, because the rest is a backtrace.

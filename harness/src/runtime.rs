@@ -30,7 +30,7 @@ const TICK: Duration = Duration::from_millis(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 thread_local! {
-    /// This is the bridge of the runtime that is currently running.
+    /// The `Bridge` that connects the currently running tokio runtime to the simulation.
     static BRIDGE: RefCell<Option<Arc<Bridge>>> = const { RefCell::new(None) };
     /// While a program is being dropped, the actions of its destructors are collected here, each with its sort key.
     static DEFERRED: RefCell<Option<Vec<(String, Act)>>> = const { RefCell::new(None) };
@@ -41,10 +41,10 @@ type Act = Box<dyn FnOnce()>;
 /// A `Bridge` connects a tokio runtime to the rest of the simulation.
 #[derive(Default)]
 struct Bridge {
-    /// Something outside of the runtime has woken one of its tasks.
+    /// Whether something outside the runtime has woken one of the runtime's tasks.
     has_woken: AtomicBool,
     runtime: AtomicWaker,
-    /// The connections are in the order in which they were opened. Some of them may be closed.
+    /// The program's connections, in the order in which they were opened. Some of them may be closed.
     connections: Mutex<Vec<Weak<Stream>>>,
 }
 
@@ -55,7 +55,7 @@ struct Idle {
     main: AtomicWaker,
 }
 
-/// This waker wakes both a task and its runtime.
+/// A waker for use outside the tokio runtime. It wakes both a task and the runtime that owns the task.
 struct Outside {
     task: Waker,
     bridge: Arc<Bridge>,

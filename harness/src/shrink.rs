@@ -43,7 +43,7 @@ impl Attempt {
 
 pub struct Shrunk {
     pub smallest: Attempt,
-    /// The failure still occurs without this many of the scenario's faults.
+    /// The number of the scenario's faults that were removed because the failure occurs without them.
     pub left_out: usize,
 }
 

@@ -258,16 +258,17 @@ fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
 /// The faults that a scenario plans, kept for the error message in case no run injects any of them.
 #[derive(Default)]
 struct UnseenFaults {
-    /// The earliest fault is due at this time, and has this description.
+    /// The time and the description of the earliest planned fault.
     first: Option<(Duration, String)>,
     /// The longest run took this much simulated time.
     longest: Duration,
-    /// These are the reasons why faults that were due were not injected.
+    /// The reasons why faults were not injected when they were due.
     obstacles: BTreeSet<String>,
 }
 
 impl UnseenFaults {
-    /// Adds what a finished run says about the planned faults. Returns `None` if that run has injected a fault.
+    /// Adds the planned faults of a finished run, and the reasons why they were not injected. Returns `None` if the run
+    /// did inject a fault.
     fn after(mut self, Attempt { plan, run, .. }: &Attempt) -> Option<UnseenFaults> {
         let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;
         if idle_faults(plan, run).len() < planned.len() {

@@ -420,7 +420,7 @@ fn a_test_that_is_too_short_for_its_faults_fails() {
     Test::default().scenario(scenario).seeds(1..=2).run(|_| sleep(Duration::from_secs(1)));
 }
 
-/// The fault's name contains the name of a timing field, which must not be mistaken for that field.
+/// The fault's name contains the word `when`, which must not be mistaken for the field `when`.
 #[test]
 fn the_name_of_a_fault_says_nothing_about_its_time() {
     Test::default().seeds(1..=1).run(|world| async move {

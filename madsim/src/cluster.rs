@@ -23,7 +23,7 @@ const BCRYPT_COST: u32 = 4;
 pub struct Cluster {
     /// The members run on these nodes, in the order of their addresses. madsim can kill, restart, pause and clog them.
     pub nodes: Vec<NodeId>,
-    /// Clients reach the members at these URLs, which are in the same order.
+    /// The members' client URLs, in the same order as `nodes`.
     pub endpoints: Vec<String>,
 }
 

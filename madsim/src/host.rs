@@ -52,7 +52,7 @@ impl Clock for Machine {
     }
 }
 
-/// A computation is a task, and takes no simulated time.
+/// Work that would run on another thread runs as a madsim task instead, and takes no simulated time.
 impl Threads for Machine {
     fn run(&self, _: Computation, work: Box<dyn FnOnce() + Send>) {
         spawn(Box::pin(async move { work() }));

@@ -10,7 +10,7 @@ use madsim::{
     time::{TimeHandle, sleep, timeout},
 };
 
-/// These results depend on the seed.
+/// The results of one simulation, which depend on its seed.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     killed_leader: usize,

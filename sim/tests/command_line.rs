@@ -213,7 +213,7 @@ fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/repro.toml");
     let bug = ["--inject-bug", "lost-proposal"];
     let exit_code = |args: &[&str], more: &[&str]| cargo_sim(&[args, more].concat()).status.code();
-    // Which seeds show the bug changes with the node's code.
+    // Search for a failing seed, because the seeds that show the bug change whenever the node's code does.
     let fails = |seed: &String| exit_code(&["run", scenario, "--seed", seed, "--no-save"], &bug) == Some(1);
     let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("most runs fail");
     assert_eq!(exit_code(&["shrink", scenario, "--seed", &seed, "--out", file, "--time", "30s"], &bug), Some(0));
@@ -228,7 +228,8 @@ fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     assert_eq!(exit_code(&["run", file], &["--inject-bug", "none"]), Some(0));
 }
 
-/// This property is why a run stays the same up to some moment if the faults after that moment are left out.
+/// A fault must not affect a run before it begins. Only then can later faults be left out without changing the earlier
+/// part of the run.
 #[test]
 fn a_fault_changes_nothing_before_it_begins() {
     let folder = folder("prefix");
@@ -270,7 +271,7 @@ fn a_sweep_stops_at_the_first_violation() {
     assert!(text.starts_with("runs       1: 0 hold, 1 violated"), "{text}");
 }
 
-/// The program's file is replaced if a developer rebuilds it during a sweep.
+/// If a developer rebuilds the simulator during a sweep, the file of the running binary is replaced.
 #[test]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");
@@ -287,7 +288,7 @@ fn a_sweep_goes_on_when_its_program_is_built_anew() {
     assert!(text.starts_with("runs       3: 3 hold"), "{text}");
 }
 
-/// An empty folder for this test.
+/// Returns an empty folder for this test.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = fs::remove_dir_all(&folder); // The folder exists only after an earlier run.

@@ -20,14 +20,14 @@ use detcd_sim_core::{
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
-/// The scenario that finds this bug. `None` if it is a bug of the network, of the driver, of a service, or of the
-/// simulator.
+/// Returns the scenario that finds this bug. `None` if it is a bug of the network, of the driver, of a service, or of
+/// the simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
         DeafMember | SecondCluster | IgnoredPreview | WrongPreview => None,
         MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
-        // The watchers of the fast world take their events at once.
+        // The fast world cannot find this bug, because its watchers consume their events at once and never fall behind.
         UnboundedWatch => None,
         // `Hang` and `MemoryLeak` are found by the same watchdog as in the full simulation, which takes long.
         // `GlobalCounter` and `AddressOrder` show only when two runs are compared.
@@ -112,7 +112,7 @@ fn a_storm_repeats_exactly() {
     }
 }
 
-/// How often each case must occur in all runs together.
+/// The minimum number of times that each case must occur, summed over all runs.
 const MINIMA: &[(&str, u64)] = &[
     ("leader", 400),
     ("committed", 3_500),
@@ -164,7 +164,7 @@ fn storms_break_no_promise_and_reach_the_rare_cases() {
     assert!(rare.is_empty(), "too few of {rare:?}");
 }
 
-/// Names what happens in a run.
+/// Collects the names of the cases that occur in a run, such as "snapshot lost".
 #[derive(Default)]
 struct Cases {
     seen: Vec<&'static str>,

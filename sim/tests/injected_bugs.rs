@@ -7,8 +7,8 @@ use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
 const SEEDS_MAX: u64 = 100;
 const CALM: &str = "scenarios/mixed/calm.toml";
 
-/// The first seed with which this checker reports this bug with `message` in its text. Also returns all checkers that
-/// report a violation with that seed.
+/// Returns the first seed with which this checker reports this bug with `message` in its text. Also returns all
+/// checkers that report a violation with that seed.
 fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) -> (u64, Vec<String>) {
     for seed in 1..=SEEDS_MAX {
         for scenario in scenarios {

@@ -14,7 +14,7 @@ fn succeeds(command: &mut Command) -> String {
     out
 }
 
-/// The repository, and its latest commit. Cargo clones the repository, so it builds what is committed.
+/// Returns the repository, and its latest commit. Cargo clones the repository, so it builds what is committed.
 fn committed() -> (String, String) {
     let repository = fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).expect("it exists");
     let commit = succeeds(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(&repository));
@@ -50,7 +50,7 @@ fn an_installed_simulator_has_its_scenarios() {
     assert!(error.status.code() == Some(64) && text.contains("did you mean crash/leader-power-loss"), "{text}");
 }
 
-/// The code block of the documentation that begins with this line.
+/// Returns the code block of the documentation that begins with this line.
 fn documented(begin: &str) -> &'static str {
     let text = include_str!("../../docs/guides/detcd-test.md");
     let block = text.split("```").find(|block| block.split_once('\n').is_some_and(|(_, code)| code.starts_with(begin)));

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const FILE: &str = "Ann's tests/no #1 (new).toml";
 
-/// A new folder with [`FILE`], a short scenario that has one fault with this name.
+/// Returns a new folder with [`FILE`], a short scenario that has one fault with this name.
 fn folder_with_fault(test: &str, name: &str) -> PathBuf {
     let scenario = format!(
         "claim = 'It holds'
@@ -24,14 +24,14 @@ fn folder_with_fault(test: &str, name: &str) -> PathBuf {
 
 fn folder_with(test: &str, scenario: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("names").join(test);
-    let _ = fs::remove_dir_all(&folder); // There is one after an earlier run.
+    let _ = fs::remove_dir_all(&folder); // The folder exists only if an earlier run has left it.
     let file = folder.join(FILE);
     fs::create_dir_all(file.parent().expect("it is in a folder")).expect("it can be created");
     fs::write(file, scenario).expect("it can be written");
     folder
 }
 
-/// The exit code, and all that the command has printed.
+/// Runs the command, and returns its exit code and everything that it has printed.
 fn output(folder: &Path, command: &mut Command) -> (Option<i32>, String) {
     // Without this variable, printed commands name the program and not `cargo sim`.
     let output = command.current_dir(folder).env_remove("CARGO").output().expect("it starts");

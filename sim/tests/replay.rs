@@ -15,7 +15,7 @@ fn cargo_sim(args: &[&str], dir: &Path) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// A new folder with the recordings of this format.
+/// Returns a new folder with the recordings of this format.
 fn folder(name: &str, format: u64) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = fs::remove_dir_all(&dir); // The folder may not exist.

@@ -13,7 +13,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_detcd-sim");
-/// How long a call may take, including all its retries.
+/// The time limit for a call, including all its retries.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Server {
@@ -121,7 +121,7 @@ fn a_write_outlives_a_power_loss_that_was_asked_for() {
     assert!(report.contains("verdict   holds"), "{report}");
 }
 
-/// With this bug members lose what they have acknowledged.
+/// The injected bug `early-durable` makes members lose writes that they have acknowledged.
 #[test]
 fn a_violation_is_reported_saved_and_in_the_exit_code() {
     let server = Server::start("violation", &["--inject-bug", "early-durable", "--seed", "1"]);

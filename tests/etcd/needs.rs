@@ -22,7 +22,7 @@ struct Function {
 }
 
 impl Function {
-    /// The function's return type.
+    /// Returns the function's return type.
     fn returns(&self) -> Option<&str> {
         self.body.lines().next()?.split_once("-> ")?.1.strip_suffix(" {")
     }
@@ -57,8 +57,8 @@ fn functions_below(path: &Path) -> Vec<Function> {
     }
 }
 
-/// Whether `caller` calls `callee`, judging by names only. A function in the caller's own file hides functions of the
-/// same name in other files.
+/// Returns whether `caller` calls `callee`, judging by names only. A function in the caller's own file hides functions
+/// of the same name in other files.
 fn calls(caller: &Function, callee: &Function, all: &[Function]) -> bool {
     let name = &callee.name;
     let is_plain_call = |(at, _): (usize, &str)| caller.body[..at].ends_with([' ', '(', '&']);

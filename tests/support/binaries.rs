@@ -25,7 +25,7 @@ pub enum Kind {
     Etcd36,
 }
 
-/// Which `etcdctl` to run.
+/// A choice of the `etcdctl` to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ctl {
     V35,
@@ -43,7 +43,7 @@ impl Ctl {
     }
 }
 
-/// The daemon under test. The first call builds it, unless `DETCD_BIN` names a binary.
+/// Returns the path of the daemon under test. The first call builds it, unless `DETCD_BIN` names a binary.
 ///
 /// # Panics
 /// Panics if the build fails.
@@ -52,7 +52,7 @@ pub fn detcd() -> PathBuf {
     BINARY.clone()
 }
 
-/// The simulator. The first call builds it, unless `DETCD_SIM_BIN` names a binary.
+/// Returns the path of the simulator. The first call builds it, unless `DETCD_SIM_BIN` names a binary.
 pub fn simulator() -> PathBuf {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| named_or_built("DETCD_SIM_BIN", "detcd-sim"));
     BINARY.clone()
@@ -104,8 +104,8 @@ pub fn tools() -> PathBuf {
     DIR.clone()
 }
 
-/// Whether `DETCD_BIN` is an etcd. Such a run checks that the tests themselves are correct, and tests then skip what
-/// detcd deliberately does differently.
+/// Returns whether `DETCD_BIN` is an etcd. Such a run checks that the tests themselves are correct, and tests then skip
+/// what detcd deliberately does differently.
 pub fn etcd_is_under_test() -> bool {
     detcd().file_name().is_some_and(|name| name == "etcd")
 }
@@ -147,17 +147,17 @@ impl ReferenceEtcd {
         self.root.join("3.5/etcd")
     }
 
-    /// etcd's tool for files of a stopped member.
+    /// Returns the path of `etcdutl`, etcd's tool for the files of a stopped member.
     pub fn etcdutl(&self) -> PathBuf {
         self.root.join("3.6/etcdutl")
     }
 
-    /// The program that evaluates the alerts of etcd-mixin.
+    /// Returns the program that evaluates the alerts of etcd-mixin.
     pub fn alerts(&self) -> PathBuf {
         self.root.join("3.6/alerts")
     }
 
-    /// The load generator, whose clients use etcd's own Go library.
+    /// Returns the load generator, whose clients use etcd's own Go library.
     pub fn load(&self) -> PathBuf {
         self.root.join("3.6/load")
     }

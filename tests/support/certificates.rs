@@ -56,14 +56,14 @@ impl Certificates {
         }
     }
 
-    /// The flags of an `etcdctl` that presents this certificate.
+    /// Returns the flags of an `etcdctl` that presents this certificate.
     pub fn ctl_flags(&self, identity: Option<&Identity>) -> Vec<String> {
         let own = identity.into_iter().flat_map(|own| [("cert", &own.cert), ("key", &own.key)]);
         let flags = [("cacert", &self.ca)].into_iter().chain(own);
         flags.map(|(flag, path)| format!("--{flag}={}", path.display())).collect()
     }
 
-    /// The TLS settings of a client that presents this certificate.
+    /// Returns the TLS settings of a client that presents this certificate.
     pub fn client_config(&self, identity: Option<&Identity>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         certificates(&self.ca).into_iter().for_each(|ca| roots.add(ca).expect("a valid certificate"));

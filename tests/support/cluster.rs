@@ -141,7 +141,7 @@ impl Cluster {
         self.members.iter().map(|m| m.address.endpoint()).collect::<Vec<_>>().join(",")
     }
 
-    /// The TLS flags that `etcdctl` needs for this cluster.
+    /// Returns the TLS flags that `etcdctl` needs for this cluster.
     pub fn ctl_flags(&self) -> Vec<String> {
         let certificates = self.certificates.as_ref();
         certificates.map_or_else(Vec::new, |certificates| certificates.ctl_flags(Some(&certificates.client)))
@@ -192,7 +192,7 @@ impl Member {
         self.site.clone()
     }
 
-    /// Whether the member was started and has not been stopped since.
+    /// Returns whether the member was started and has not been stopped since.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
@@ -257,7 +257,7 @@ impl Member {
         wait::until(&format!("{} logs {words:?}", self.address.name), || self.log_text().contains(words));
     }
 
-    /// The member's log since its latest start.
+    /// Returns the member's log since its latest start.
     pub fn log_text(&self) -> String {
         self.log.text()
     }
@@ -310,7 +310,7 @@ impl Member {
     }
 }
 
-/// The flags of an initial member of a cluster.
+/// Returns the flags of an initial member of a cluster.
 pub fn member_flags(address: &Address, addresses: &Addresses, data_dir: &Path) -> Flags {
     Flags::initial(address, data_dir, addresses, "detcd-tests")
 }

@@ -66,7 +66,7 @@ fn file_crc(path: &Path) -> io::Result<u32> {
     }
 }
 
-/// The offset and length of each record in an etcd WAL segment, without its header.
+/// Returns the offset and length of each record in an etcd WAL segment, without its header.
 ///
 /// ```text
 /// | length: u56 LE, bytes | 0x80 + pad: u8, or 0 | record: length bytes | pad: zeros up to 8-byte alignment |
@@ -86,7 +86,7 @@ pub fn wal_records(segment: &[u8]) -> Vec<(usize, usize)> {
     records
 }
 
-/// The files in a directory that have this extension, sorted by name.
+/// Returns the files in a directory that have this extension, sorted by name.
 pub fn with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let list = fs::read_dir(dir).unwrap_or_else(|e| panic!("cannot list {}: {e}", dir.display()));
     let paths = list.map(|entry| entry.expect("an entry").path());

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// What a process printed, and its exit code, which is `None` if a signal ended it or it timed out.
+/// The output and the exit code of a process. The code is `None` if a signal ended the process or it timed out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output<Stdout = String> {
     pub stdout: Stdout,
@@ -33,22 +33,22 @@ pub fn run_for_bytes(mut command: Command, stdin: &str, bound: Duration) -> Outp
     Output { stdout: bytes(&stdout), stderr: text(&stderr), code }
 }
 
-/// A temporary file without a name, for a process's input or output.
+/// Returns a temporary file without a name, for a process's input or output.
 pub fn scratch() -> File {
     tempfile::tempfile().expect("a scratch file")
 }
 
-/// Another handle of the same file.
+/// Returns another handle of the same file.
 pub fn handle(file: &File) -> File {
     file.try_clone().expect("a second handle")
 }
 
-/// Everything written to the file so far.
+/// Returns everything written to the file so far.
 pub fn text(file: &File) -> String {
     String::from_utf8_lossy(&bytes(file)).into_owned()
 }
 
-/// Everything written so far. The file's offset is not moved, because the writer shares it.
+/// Returns everything written so far. The file's offset is not moved, because the writer shares it.
 fn bytes(file: &File) -> Vec<u8> {
     let mut bytes = vec![0; file.metadata().expect("a scratch file").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("a scratch file");

@@ -193,7 +193,7 @@ fn resolve(module: &[String], names: &[String], modules: &BTreeMap<ModulePath, &
     target
 }
 
-/// The submodule from which a module imports this name.
+/// Returns the submodule from which a module imports this name.
 fn origin(module: &[String], name: &str, modules: &BTreeMap<ModulePath, &File>) -> Option<ModulePath> {
     let mut imports = Vec::new();
     for tree in USE.captures_iter(&modules.get(module)?.code) {

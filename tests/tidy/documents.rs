@@ -25,7 +25,7 @@ static LITERAL: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#""([a-z0-9_-]+)"
 static NAME_CONSTANT: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\b(?:const|static)\s+\w*(?:NAME|CHECKER)\w*\s*:").expect("a valid pattern"));
 
-/// Relative links in Markdown files to files or headings that do not exist.
+/// Returns relative links in Markdown files to files or headings that do not exist.
 pub fn dead_links(tree: &Tree) -> Vec<Offence<'_>> {
     let all = tree.below("", ".md").flat_map(|file| links(file).into_iter().map(move |link| (file, link)));
     let dead = all.filter_map(|(file, (line, link))| {
@@ -35,14 +35,14 @@ pub fn dead_links(tree: &Tree) -> Vec<Offence<'_>> {
     dead.collect()
 }
 
-/// The line and the target of each link.
+/// Returns the line and the target of each link.
 fn links(file: &File) -> Vec<(usize, String)> {
     let text = without_code(&file.text);
     let links = LINK.captures_iter(&text).map(|link| link.get(1).expect("the group matches"));
     links.map(|link| (line_of(&text, link.start()), link.as_str().to_owned())).collect()
 }
 
-/// Pages in docs/ that one of the [`LISTS`] lacks, and [`MOVED`] pages that are gone.
+/// Returns pages in docs/ that one of the [`LISTS`] lacks, and [`MOVED`] pages that are gone.
 pub fn unlisted_pages(tree: &Tree) -> Vec<Offence<'_>> {
     let gone = MOVED.into_iter().filter(|path| tree.find(path).is_none());
     let mut offences: Vec<_> = gone.map(|path| (path, 1, "a release names this file, so keep it".to_owned())).collect();
@@ -56,7 +56,8 @@ pub fn unlisted_pages(tree: &Tree) -> Vec<Offence<'_>> {
     offences
 }
 
-/// Lines of Markdown prose and of Rust comments that are too long. Code blocks and rows of tables cannot be wrapped.
+/// Returns lines of Markdown prose and of Rust comments that are too long. Code blocks and rows of tables cannot be
+/// wrapped.
 pub fn long_lines(tree: &Tree) -> Vec<Offence<'_>> {
     let long = |text: &str| -> Vec<(usize, usize)> {
         let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('|'));
@@ -109,7 +110,7 @@ fn join(folder: &str, path: &str) -> String {
     parts.join("/")
 }
 
-/// The anchors that GitHub gives the headings of a Markdown file.
+/// Returns the anchors that GitHub gives the headings of a Markdown file.
 fn anchors(text: &str) -> BTreeSet<String> {
     let (mut anchors, mut uses) = (BTreeSet::new(), BTreeMap::new());
     let blanked = without_fences(text);
@@ -186,7 +187,8 @@ pub fn wrong_guarantees(tree: &Tree) -> Vec<Offence<'_>> {
     offences
 }
 
-/// The stable names of all checkers, and where each is written: in a function `name`, or in a constant for names.
+/// Returns the stable names of all checkers, and where each is written: in a function `name`, or in a constant for
+/// names.
 fn checker_names(tree: &Tree) -> BTreeMap<String, (&str, usize)> {
     let files = tree.below(CHECKERS, ".rs").filter(|file| !file.path.contains("/tests"));
     let names = files.flat_map(|file| {
@@ -204,7 +206,7 @@ fn checker_names(tree: &Tree) -> BTreeMap<String, (&str, usize)> {
     names.collect()
 }
 
-/// The offset of the first `;` that is outside of all brackets.
+/// Returns the offset of the first `;` that is outside of all brackets.
 fn statement_end(code: &str, start: usize) -> usize {
     let mut depth = 0;
     let end = code[start..].bytes().position(|byte| {

@@ -16,7 +16,7 @@ pub struct Function {
     pub end: usize,
 }
 
-/// Every function that has a body, including methods and inner functions.
+/// Returns every function that has a body, including methods and inner functions.
 pub fn functions(file: &File) -> Vec<Function> {
     let found = FUNCTION.captures_iter(&file.code).filter_map(|captures| {
         let start = captures.get(0).expect("the match").start();

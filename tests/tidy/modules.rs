@@ -12,14 +12,14 @@ static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#"#\[path\s*=\s*"([^
 static INCLUDE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r#"include!\(\s*"([^"]+\.rs)"\s*\)"#).expect("a valid pattern"));
 
-/// The Rust files that no crate reaches.
+/// Returns the Rust files that no crate reaches.
 pub fn dead(tree: &Tree) -> Vec<&str> {
     let roots = tree.below("", "Cargo.toml").flat_map(|manifest| roots(tree, manifest));
     let reached: BTreeSet<_> = roots.flat_map(|root| reached(tree, &root)).collect();
     tree.rust().map(|file| file.path.as_str()).filter(|path| !reached.contains(*path)).collect()
 }
 
-/// The files at which rustc starts to read a package, by Cargo's rules.
+/// Returns the files at which rustc starts to read a package, by Cargo's rules.
 pub fn roots(tree: &Tree, manifest: &File) -> Vec<String> {
     let dir = manifest.path.strip_suffix("Cargo.toml").expect("a manifest's name");
     let table: toml::Table = manifest.text.parse().unwrap_or_else(|e| panic!("{}: {e}", manifest.path));
@@ -42,7 +42,7 @@ pub fn roots(tree: &Tree, manifest: &File) -> Vec<String> {
     roots
 }
 
-/// A crate's root and all files that it leads to.
+/// Returns a crate's root and all files that it leads to.
 pub fn reached(tree: &Tree, root: &str) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     reach(tree, root, true, &mut reached);

@@ -103,7 +103,8 @@ fn the_metrics_are_up_to_date() {
     compare_page("metrics", &format!("## All metrics\n\n{}", String::from_iter(entries.into_values())));
 }
 
-/// Some metrics are exported only once they have a series, so this makes one for each of them.
+/// Returns a `/metrics` page with every metric. Some metrics are exported only once they have a series, so this first
+/// creates a series for each of them.
 fn scrape_with_every_metric() -> String {
     let member = MemberId(1);
     let features = vec![Feature { name: "LeaseCheckpoint", stage: "ALPHA", is_enabled: true }];
@@ -120,7 +121,8 @@ fn scrape_with_every_metric() -> String {
     metrics.render(member, Some("3.6.0"), Some(ProcessStats::default()))
 }
 
-/// The plain fields of a table, and then a section for each table in it. `path` is empty or ends with a dot.
+/// Renders the plain fields of a table, followed by a section for each nested table. `path` is empty or ends with a
+/// dot.
 fn table(path: &str, schema: &Value) -> String {
     let mut plain = String::new();
     let mut sections = String::new();
@@ -172,7 +174,7 @@ fn targets(properties: Properties) -> &'static str {
     }
 }
 
-/// A field under a heading of its own.
+/// Renders a field under a heading of its own.
 fn entry(path: &str, table: &Value, name: &str) -> String {
     let description = text(&table["properties"][name]["description"]);
     // The book's search does not split words at dots, so it needs the name without its path.
@@ -180,12 +182,12 @@ fn entry(path: &str, table: &Value, name: &str) -> String {
     format!("### `{path}{name}`\n\n*{short}{}*\n\n{description}\n\n", values(table, name))
 }
 
-/// A field as an item of a list.
+/// Renders a field as a list item.
 fn item(table: &Value, name: &str) -> String {
     format!("- `{name}` ({}): {}\n", values(table, name), text(&table["properties"][name]["description"]))
 }
 
-/// The values that a field may have, and its default.
+/// Describes the values that a field may have, and its default.
 fn values(table: &Value, name: &str) -> String {
     let field = &table["properties"][name];
     let is_required = table["required"].as_array().expect("a list").contains(&name.into());
@@ -211,7 +213,7 @@ fn form(field: &Value) -> String {
     }
 }
 
-/// A value as TOML has it, with underscores in large numbers.
+/// Formats a value as TOML, with underscores in large numbers.
 fn literal(value: &Value) -> String {
     let mut text = value.to_string();
     if let Some(digits) = value.as_i64().and_then(|number| number.unsigned_abs().checked_ilog10()) {

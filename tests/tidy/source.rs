@@ -53,7 +53,7 @@ pub static TREE: LazyLock<Tree> = LazyLock::new(|| {
 });
 
 impl Tree {
-    /// A tree of these paths and texts, which need not be on disk.
+    /// Returns a tree of these paths and texts, which need not be on disk.
     pub fn of(files: Vec<(String, String)>) -> Tree {
         let files = files.into_iter().map(|(path, text)| File::new(path, text)).collect();
         Tree { root: PathBuf::new(), files }
@@ -94,7 +94,7 @@ impl Tree {
         self.files.iter().find(|file| file.path == path)
     }
 
-    /// Whether there is such a text file, or a directory with one.
+    /// Returns whether there is such a text file, or a directory with one.
     pub fn has(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         self.files
@@ -103,7 +103,7 @@ impl Tree {
     }
 }
 
-/// The line, counted from 1, in which an offset lies.
+/// Returns the line, counted from 1, in which an offset lies.
 pub fn line_of(text: &str, offset: usize) -> usize {
     1 + text.as_bytes()[..offset].iter().filter(|&&byte| byte == b'\n').count()
 }
@@ -117,7 +117,7 @@ pub fn code_only(text: &str) -> String {
     String::from_utf8(out).expect("whole literals were blanked")
 }
 
-/// The offsets of each comment in Rust code.
+/// Returns the byte range of each comment in Rust code.
 pub fn comments(text: &str) -> impl Iterator<Item = Range<usize>> {
     literals_and_comments(text).into_iter().filter(|range| text.as_bytes()[range.start] == b'/')
 }
@@ -133,7 +133,7 @@ fn literals_and_comments(text: &str) -> Vec<Range<usize>> {
     ranges
 }
 
-/// The end of the comment or literal that starts at `at`; `None` if none starts there.
+/// Returns the end of the comment or literal that starts at `at`; `None` if none starts there.
 fn literal_or_comment_end(bytes: &[u8], at: usize) -> Option<usize> {
     let rest = &bytes[at..];
     let word_before = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
@@ -180,7 +180,7 @@ fn block_comment(rest: &[u8]) -> usize {
     at
 }
 
-/// The length of a literal with escapes, including its quotes.
+/// Returns the length of a literal with escapes, including its quotes.
 fn quoted(rest: &[u8], quote: u8) -> usize {
     let mut at = 1;
     while at < rest.len() && rest[at] != quote {
@@ -189,7 +189,7 @@ fn quoted(rest: &[u8], quote: u8) -> usize {
     (at + 1).min(rest.len())
 }
 
-/// The length of `#"..."#`, which begins with `hashes` hashes.
+/// Returns the length of `#"..."#`, which begins with `hashes` hashes.
 fn raw(rest: &[u8], hashes: usize) -> usize {
     let end = [b"\"".as_slice(), &rest[..hashes]].concat();
     let body = &rest[hashes + 1..];

@@ -18,7 +18,7 @@ pub fn of(task: &Task, script: &str) -> String {
     format!("{}\n\nNeeds:  {}\nTakes:  {}\nScript: {}\n", head_comment(script), needs(task), task.takes, task.script)
 }
 
-/// The error message for an unknown task name.
+/// Returns the error message for an unknown task name.
 pub fn unknown(name: &str) -> String {
     let names: Vec<_> = tasks::all().map(|task| task.name).collect();
     format!("there is no task '{name}'; use --help, or one of {}", names.join(", "))

@@ -10,7 +10,7 @@ pub struct Task {
     /// The script's path from the root of the repository.
     pub script: &'static str,
     pub summary: &'static str,
-    /// How long the task takes on two cores.
+    /// The time that the task takes on two cores.
     pub takes: &'static str,
     /// The programs that must be in `PATH` for the task to start.
     pub programs: &'static [&'static str],

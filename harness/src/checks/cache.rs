@@ -13,7 +13,7 @@ use crate::{
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// The check reads the store at this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A store has this revision before its first write.
+/// The revision of a store before its first write.
 const UNWRITTEN: i64 = 1;
 /// The report lists at most this many differences.
 const SHOWN: usize = 5;

@@ -22,8 +22,8 @@ pub struct Exclusive {
 pub struct Inside {
     state: checks::Check,
     entry: checks::Entry,
-    /// The sort key of this guard. When a process ends, its guards are released in the order of their keys, so that the
-    /// order is the same in every run of a seed.
+    /// The text by which this guard is sorted. When a process ends, its guards are released in the order of these
+    /// texts, so that the order is the same in every run of a seed.
     text: String,
 }
 

@@ -94,7 +94,7 @@ impl From<BalancedChannel> for BoxCloneService<Request<Body>, Response<Body>, Bo
     }
 }
 
-/// The balancer takes its random numbers from here, so that the seed decides them.
+/// The balancer's random number generator. It is seeded, so that the run's seed decides which member gets a call.
 struct Choices(ChaCha8Rng);
 
 impl rng::Rng for Choices {
@@ -103,13 +103,13 @@ impl rng::Rng for Choices {
     }
 }
 
-/// The balancer sees each member as this service. Tonic's channel alone would not do, because it reports that it is
-/// ready while it is still connecting.
+/// The tower service that represents one member in the balancer. Tonic's channel alone would not do, because it reports
+/// that it is ready while it is still connecting.
 struct Member {
     network: Network,
     number: usize,
     endpoint: Endpoint,
-    /// This is the latest connection to the member.
+    /// The latest connection to the member.
     connection: Arc<Mutex<WeakConnection>>,
     state: State,
 }

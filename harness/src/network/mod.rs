@@ -38,7 +38,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub struct Network {
     inside: Inside,
     net: ProcessNet,
-    /// This counts the connections, so that each new one goes to the next member.
+    /// The number of connections opened so far. It is used to send each new connection to the next member.
     opened: Arc<AtomicUsize>,
     calls: Calls,
 }

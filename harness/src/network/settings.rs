@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 pub struct ClientSettings {
     /// `None` stands for all members that the cluster starts with.
     pub(super) members: Option<Vec<usize>>,
-    /// The interval and the timeout of pings, in that order.
+    /// The keep-alive interval and the keep-alive timeout of pings, in that order.
     keep_alive: Option<(Duration, Duration)>,
     keep_alive_while_idle: bool,
     timeout: Option<Duration>,

@@ -15,10 +15,10 @@ const KILL: &str = "kill";
 const POWER_OFF: &str = "power_off";
 const CUT_OFF: &str = "cut_off";
 
-/// This set holds the faults that are active on a machine.
+/// The set of faults that are active on a machine.
 pub(crate) type Faults = Arc<Mutex<BTreeSet<&'static str>>>;
 
-/// This function starts a program from its beginning.
+/// A function that starts a program from its beginning.
 pub(crate) type Start = dyn Fn() -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync;
 
 /// A `Machine` is one simulated machine and the process on it. Clones refer to the same machine.

@@ -49,7 +49,7 @@ struct Parts {
     inside: Inside,
     /// The test itself runs in this simulated process.
     process: Process,
-    /// This counter gives each random choice a seed of its own.
+    /// A counter that gives each random choice a seed of its own.
     draws: AtomicU64,
     members: Vec<(Runs, Faults)>,
     network: Network,
@@ -196,8 +196,8 @@ impl World {
         self.log().fail("check", why.to_string());
     }
 
-    /// Ends the programs when the test is over. Also records, for the checks that binaries feed by printing lines,
-    /// which of them have run.
+    /// Ends the programs when the test is over. Binaries report to checks by printing lines, so this also records which
+    /// of those checks have run.
     pub(crate) fn finish(&self) {
         let programs = &self.inside().programs;
         programs.finish();
@@ -230,7 +230,8 @@ impl World {
         self.0.runtime.get().expect("the test runs").spawn(task);
     }
 
-    /// Starts a task in the test's process but outside its runtime. The task outlives the program that calls this.
+    /// Spawns a task in the test's simulated process, but outside its tokio runtime. The task outlives the program that
+    /// calls this method.
     pub(crate) fn start_beside(&self, task: impl Future<Output = ()> + 'static) {
         drop(self.0.process.spawn(task));
     }

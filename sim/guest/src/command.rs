@@ -1,4 +1,4 @@
-//! What a guest runs, and how it ends.
+//! Defines the command that starts a guest, and the ways in which a guest can end.
 use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct Command {
     pub env: BTreeMap<OsString, OsString>,
 }
 
-/// How a guest has ended by itself.
+/// The exit status of a guest that has ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Exit {
     Code(i32),
@@ -33,8 +33,8 @@ impl fmt::Display for Exit {
     }
 }
 
-/// Why a guest cannot run, or cannot go on. None of these is a fault of its program. Each message is printed after the
-/// program's name.
+/// The reason why a guest cannot start or cannot continue. None of these errors is a bug in the guest's program. Each
+/// message is printed after the program's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(

@@ -1,4 +1,4 @@
-//! What other tasks and threads can do to a guest.
+//! Lets other tasks and threads signal a guest or kill it.
 use std::{io, ptr, sync::Arc};
 
 use futures::task::AtomicWaker;

@@ -12,7 +12,7 @@ use std::{
     time::SystemTime,
 };
 
-/// Where each guest sees the directory of its machine.
+/// The path at which each guest sees its machine's directory.
 pub const HOME: &str = "/machine";
 
 /// The directories of one run. All of them are removed when this is dropped.
@@ -29,7 +29,7 @@ pub struct Mounts {
     pub home: PathBuf,
     /// Holds the guest's `/etc/hosts`, `/etc/resolv.conf` and `/etc/nsswitch.conf`.
     pub etc: PathBuf,
-    /// When the directories were created. Files that were changed since then belong to the run.
+    /// The time at which the directories were created. Files that were changed since then belong to the run.
     pub created: SystemTime,
 }
 

@@ -1,4 +1,5 @@
-//! What a guest needs of the simulator: the clocks and the network of its machine, and a place to report what it does.
+//! Defines what a guest needs from the simulator: its machine's clocks and network, and a place to report what the
+//! guest does.
 use std::{
     io,
     net::{Ipv4Addr, SocketAddrV4},
@@ -30,8 +31,8 @@ pub trait Machine {
     /// Called when the guest has printed a line.
     fn print(&self, output: Output, line: &str);
 
-    /// Called when a system call has returned. Two runs can be compared by these calls: they are the same up to the
-    /// first call that differs.
+    /// Called when a system call has returned. Comparing these calls between two runs shows where the runs begin to
+    /// differ.
     fn returned(&self, call: SystemCall);
 }
 
@@ -48,10 +49,10 @@ pub trait Listener {
 
 /// One end of a TCP connection. Dropping it closes it.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {
-    /// The address of the other end.
+    /// Returns the address of the other end.
     fn peer(&self) -> Ipv4Addr;
 
-    /// The port of the end that has connected.
+    /// Returns the port of the connection's client side.
     fn ephemeral_port(&self) -> u16;
 
     /// Sets the keepalive probes. With `None`, an idle connection never notices that its other end is gone.

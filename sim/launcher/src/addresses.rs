@@ -43,7 +43,7 @@ impl Addresses {
         self.members.iter().find(|address| address.name == name).expect("an address of this name")
     }
 
-    /// The value of `--initial-cluster`.
+    /// Returns the value of `--initial-cluster`.
     pub fn initial_cluster(&self) -> String {
         let member = |a: &Address| format!("{}={}", a.name, a.peer_url());
         self.members.iter().map(member).collect::<Vec<_>>().join(",")
@@ -67,7 +67,7 @@ impl Address {
         format!("{}://{}", self.scheme(), self.peer)
     }
 
-    /// The value for `etcdctl --endpoints`. Without a scheme, `etcdctl` does not use TLS.
+    /// Returns the value for `etcdctl --endpoints`. Without a scheme, `etcdctl` does not use TLS.
     pub fn endpoint(&self) -> String {
         if self.tls { self.client_url() } else { self.client.to_string() }
     }

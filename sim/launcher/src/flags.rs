@@ -7,8 +7,8 @@ use std::{fmt::Display, path::Path};
 pub struct Flags(Vec<String>);
 
 impl Flags {
-    /// Only the flags for the member's data directory and listen addresses. The variables that `etcdctl member add`
-    /// prints supply the rest.
+    /// Returns only the flags for the member's data directory and listen addresses. The environment variables that
+    /// `etcdctl member add` prints supply the other settings.
     pub fn location(address: &Address, data_dir: &Path) -> Flags {
         let mut flags = Flags(Vec::new());
         flags.set("data-dir", data_dir.display());
@@ -18,7 +18,7 @@ impl Flags {
         flags
     }
 
-    /// The flags of an initial member of a new cluster.
+    /// Returns the flags of an initial member of a new cluster.
     pub fn initial(address: &Address, data_dir: &Path, cluster: &Addresses, token: &str) -> Flags {
         let mut flags = Flags::location(address, data_dir);
         flags.set("name", &address.name);

@@ -1,4 +1,4 @@
-//! The file that gets a member's output over all its starts.
+//! The log file of a member, which collects its output across restarts.
 use std::{
     fs::{self, File},
     io,
@@ -30,13 +30,13 @@ impl Log {
         Ok(())
     }
 
-    /// The output since the latest start.
+    /// Returns the output since the latest start.
     pub fn text(&self) -> String {
         let bytes = fs::read(&self.path).unwrap_or_default();
         String::from_utf8_lossy(bytes.get(self.start..).unwrap_or_default()).into_owned()
     }
 
-    /// The line that best says why the process has ended: the line of a panic, or else the last line.
+    /// Returns the line that best says why the process has ended: the line of a panic, or else the last line.
     pub fn last_words(&self) -> Option<String> {
         let text = self.text();
         text.lines().rfind(|line| line.starts_with("panic")).or(text.lines().last()).map(str::to_owned)

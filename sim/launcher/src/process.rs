@@ -69,7 +69,7 @@ impl Process {
         self.child.stdout.take()
     }
 
-    /// The exit status, or `None` while the process runs.
+    /// Returns the exit status, or `None` while the process runs.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.status = self.child.try_wait().expect("a child can be waited for");
         self.status

@@ -1,6 +1,6 @@
 //! Excerpts of a file, and the error that quotes one.
 
-/// How much of a wrong part an error shows, in characters.
+/// The most characters of the invalid text that an error message quotes.
 const FOUND_MAX: usize = 200;
 
 /// A byte that is not valid UTF-8 is kept as the character whose code point is this number plus the byte. These code
@@ -21,7 +21,7 @@ pub struct ParseError {
     pub file: String,
     pub line: u64,
     pub expected: String,
-    /// The beginning of the wrong part, in backticks.
+    /// The beginning of the invalid text, in backticks.
     pub found: String,
 }
 
@@ -68,7 +68,7 @@ impl<'a> Excerpt<'a> {
         })
     }
 
-    /// The rest of the excerpt after its first `len` bytes.
+    /// Returns the rest of the excerpt after its first `len` bytes.
     pub fn after(self, len: usize) -> Excerpt<'a> {
         let (skipped, text) = self.text.split_at(len);
         let lines = skipped.bytes().filter(|byte| *byte == b'\n').count() as u64;
@@ -79,8 +79,8 @@ impl<'a> Excerpt<'a> {
         self.lines().find(|line| line.line == number).unwrap_or(Excerpt { line: number, text: "", ..self })
     }
 
-    /// The lines that are not blank, trimmed. A byte order mark is removed from every line, because the text may
-    /// consist of several concatenated files.
+    /// Returns the lines that are not blank, trimmed. A byte order mark is removed from every line, because the text
+    /// may consist of several concatenated files.
     pub fn lines(self) -> impl Iterator<Item = Excerpt<'a>> {
         let numbered = (self.line..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
         let filled = numbered.filter(|(_, text)| !text.is_empty());

@@ -1,4 +1,4 @@
-//! A history as its file has it: with the names of its clients, and the line and perhaps the time of each event.
+//! A history as read from its file, including the names of its clients, and each event's line number and optional time.
 use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
@@ -51,13 +51,14 @@ impl<O> Call<O> {
         self.end.as_ref().map(|(outcome, _)| *outcome)
     }
 
-    /// The end of the call, if the client got an answer. A call that has ended in any other way may still take effect
-    /// later, or had no effect.
+    /// Returns the position and time of the call's return, if the client got an answer. A call without an answer either
+    /// had no effect or may still take effect later.
     pub fn returned(&self) -> Option<&Stamp> {
         self.end.as_ref().filter(|(outcome, _)| *outcome == Outcome::Ok).map(|(_, stamp)| stamp)
     }
 
-    /// The events that the search uses.
+    /// Returns the stamps that the search uses: the call's start, unless the call has failed, and its return, if it got
+    /// an answer.
     pub fn stamps(&self) -> impl Iterator<Item = &Stamp> {
         let called = (self.outcome() != Some(Outcome::Failed)).then_some(&self.called);
         called.into_iter().chain(self.returned())
@@ -70,7 +71,7 @@ pub struct History<O> {
     pub calls: Vec<Call<O>>,
     /// Whether any line has both the call and the end of an operation.
     pub has_whole_lines: bool,
-    /// Whether different clients have used the same id of a call.
+    /// Whether different clients have used the same call id.
     pub repeats_ids: bool,
 }
 
@@ -116,12 +117,12 @@ impl<O: Clone> History<O> {
         self.calls.iter().filter(|call| call.outcome() != Some(Outcome::Failed)).filter(is_tied).count()
     }
 
-    /// Whether a report names events by their lines, rather than by their positions.
+    /// Returns whether a report names events by their lines, rather than by their positions.
     pub fn shows_lines(&self, order: Order) -> bool {
         order == Order::Time || self.has_whole_lines
     }
 
-    /// An operation of the timeline, in the terms of the file.
+    /// Describes an operation for a report, with the client name and the line or event numbers from the file.
     pub fn describe(&self, operation: &Operation<O>, order: Order) -> String
     where
         O: fmt::Display,
@@ -154,7 +155,7 @@ impl<O: Clone> History<O> {
     }
 }
 
-/// What was read. `ok`, `failed`, `unknown` and `without_end` add up to `operations`.
+/// Statistics about the history that was read. `ok`, `failed`, `unknown` and `without_end` add up to `operations`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     pub operations: usize,
@@ -164,8 +165,8 @@ pub struct Counts {
     pub failed: usize,
     pub unknown: usize,
     pub without_end: usize,
-    /// The operations with an answer that could be wrong: reads, compare-and-sets, writes with a version or a
-    /// revision, and those of locks.
+    /// The number of operations whose answer could be wrong: reads, compare-and-sets, writes that return a version or a
+    /// revision, and lock operations.
     pub observed: usize,
 }
 

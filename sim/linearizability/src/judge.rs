@@ -1,4 +1,4 @@
-//! Gives the history of a file its verdict, in the terms of that file.
+//! Checks the history of a file, and words the verdict with that file's client names and line numbers.
 use std::collections::BTreeMap;
 
 use crate::{
@@ -26,7 +26,7 @@ pub struct Judgement {
     pub verdict: Verdict,
     pub counts: Counts,
     pub order: Order,
-    /// What the user must know about how the file was read.
+    /// Notes for the user about how the file was interpreted.
     pub notes: Vec<String>,
 }
 
@@ -75,12 +75,12 @@ pub fn judge<M: Model<Op: Clone>>(
     }
 }
 
-/// A model whose reports have the names and the lines of a file.
+/// Wraps a model so that its reports use the client names and line numbers of the history's file.
 struct InFile<'a, M: Model> {
     model: &'a M,
     history: &'a History<M::Op>,
     order: Order,
-    /// The line of each return by its position. Empty if reports show positions.
+    /// Maps the position of each return to its line number. It is empty if reports show positions instead of lines.
     lines: BTreeMap<u64, u64>,
 }
 

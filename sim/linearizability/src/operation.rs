@@ -1,4 +1,4 @@
-//! What a history consists of, and the sequential model that it is checked against.
+//! Defines the operations of a history, and the sequential model that they are checked against.
 use std::{
     fmt::{self, Display, Formatter},
     hash::Hash,
@@ -7,28 +7,29 @@ use std::{
 /// The sequential specification of an object: how it answers when it executes one operation at a time.
 pub trait Model {
     type State: Clone + Eq + Hash;
-    /// A request together with its answer, if the client got one. Violations show it.
+    /// A request together with its answer, if the client got one. It is displayed in the report of a violation.
     type Op: Eq + Display;
 
     fn initial(&self) -> Self::State;
 
-    /// The state after `op`; `None` if the answer in `op` is wrong in `state`.
+    /// Returns the state after `op`, or `None` if the answer in `op` is wrong in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// The partition of the object that `op` uses, such as a key, if it uses no other. If all operations of a history
-    /// have a partition, each partition is searched by itself, from the initial state (P-compositionality).
+    /// Returns the partition (such as a key) that `op` uses, or `None` if `op` is not confined to one partition. If all
+    /// operations of a history have a partition, each partition is searched by itself, from the initial state
+    /// (P-compositionality).
     fn partition<'a>(&self, _op: &'a Self::Op) -> Option<&'a str> {
         None
     }
 
-    /// The kind of effect that `op` has, in every state in which its answer is right. The search uses this to skip
-    /// orders that cannot matter.
+    /// Returns the kind of effect that `op` has, in every state in which its answer is right. The search uses this to
+    /// skip orders that cannot matter.
     fn effect(&self, _op: &Self::Op) -> Effect {
         Effect::Other
     }
 
-    /// Whether the answer in `op` is wrong in `state` and in every state that can follow it. An example is an answer
-    /// with a version that is already outdated.
+    /// Returns whether the answer in `op` is wrong in `state` and in every state that can follow it. An example is an
+    /// answer with a version that is already outdated.
     fn is_too_late(&self, _state: &Self::State, _op: &Self::Op) -> bool {
         false
     }
@@ -38,7 +39,7 @@ pub trait Model {
         None
     }
 
-    /// The memory that a new state takes on the heap. Large states count as several configurations of a budget.
+    /// Returns the memory that a new state takes on the heap. Large states count as several configurations of a budget.
     fn bytes(&self, _state: &Self::State) -> usize {
         0
     }
@@ -61,7 +62,7 @@ pub trait Model {
 pub enum Effect {
     /// The state stays as it is.
     None,
-    /// The operation fits every state, and the state after it is always the same.
+    /// The operation is valid in every state, and its resulting state does not depend on the previous one.
     Overwrite,
     Other,
 }
@@ -69,7 +70,7 @@ pub enum Effect {
 /// An answer that is wrong in any order of the operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Impossible {
-    /// The place of the operation in the list that the model got.
+    /// The index of the operation in the list that was passed to the model.
     pub operation: usize,
     pub expected: String,
 }
@@ -86,8 +87,8 @@ pub struct Operation<O> {
     pub client: u64,
     pub op: O,
     pub called_at: u64,
-    /// When the operation returned. `None` if it is pending, which means that its outcome is unknown and it may take
-    /// effect later or never.
+    /// The position at which the operation returned. `None` if it is pending, which means that its outcome is unknown
+    /// and it may take effect later or never.
     pub returned_at: Option<u64>,
     /// The position at which the operation probably took effect. Among concurrent operations, the search tries the one
     /// with the smallest guess first. A wrong guess costs time, but never changes the verdict.

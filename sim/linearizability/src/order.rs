@@ -12,12 +12,13 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
     Only(Order),
-    /// The time goes back in this line, and the file consists of joined logs that each number their own calls. So the
-    /// times decide the order.
+    /// Time goes backwards at this line number, and the file consists of concatenated logs that each number their own
+    /// calls. The events are therefore ordered by time.
     Joined(u64),
-    /// The time goes back in this line, and either order may be the right one.
+    /// Time goes backwards at this line number, and it is unclear whether the lines or the times give the right order.
     Either(u64),
-    /// The time goes back in this line, but only the lines order all events.
+    /// Time goes backwards at this line number, but the events are ordered by line, because the times do not order all
+    /// of them.
     LinesDespite(u64),
 }
 
@@ -64,8 +65,9 @@ fn check_times<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError>
     Ok(())
 }
 
-/// Checks that `call` and `return` really are times. In the other form of JSON lines they are the number of a call, and
-/// reading such numbers as times could give any verdict.
+/// Checks that the fields `call` and `return` really are times, in a file that has a whole operation on each line. In
+/// files with one event on each line, these fields are call numbers, and reading call numbers as times could give any
+/// verdict.
 fn check_whole_lines<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError> {
     let returned = || history.calls.iter().filter_map(|call| Some((call, &call.returned()?.time)));
     let Some((second, _)) = returned().nth(1) else { return Ok(()) };
@@ -91,7 +93,7 @@ fn has_overlap_in_a_client<O>(history: &History<O>) -> bool {
     !ended.is_sorted_by(|(client, _, end), (next_client, begin, _)| client != next_client || end <= begin)
 }
 
-/// The first line in which the time goes back.
+/// Returns the number of the first line at which time goes backwards.
 fn step_back<O>(history: &History<O>) -> Option<u64> {
     let ends = history.calls.iter().filter_map(|call| Some(&call.end.as_ref()?.1));
     let mut stamps: Vec<_> = history.calls.iter().map(|call| &call.called).chain(ends).collect();

@@ -8,7 +8,8 @@ const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// The time of an event. Only times of the same kind can be compared.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Time {
-    /// A number, in billionths of any unit. It is not a float, because a float would round nanoseconds since 1970.
+    /// A plain number of any unit, multiplied by one billion. It is not a float, because a float would round
+    /// nanoseconds since 1970.
     Number(i128),
     /// A date with a time zone, in nanoseconds.
     Zoned(i128),
@@ -30,7 +31,7 @@ impl Time {
         number(text).map(Time::Number).or_else(|| date(text)).unwrap_or_else(|| Time::Other(text.to_owned()))
     }
 
-    /// Whether it is known which of the two is earlier.
+    /// Returns whether this time can be reliably compared with `other`.
     pub fn is_comparable(&self, other: &Time) -> bool {
         self.is_same_kind(other) && !matches!(self, Time::Other(_))
     }
@@ -79,7 +80,8 @@ fn digits(text: &str) -> Option<i128> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The number of a day. Years begin in March here, so that a leap day is the last day of its year.
+/// Converts a date to a consecutive day number. Years begin in March here, so that a leap day is the last day of its
+/// year.
 fn days(year: i128, month: i128, day: i128) -> i128 {
     let year = if month <= 2 { year - 1 } else { year };
     let months = (month + 9) % 12;

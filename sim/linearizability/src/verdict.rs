@@ -32,7 +32,8 @@ pub struct Violation {
     pub is_first: bool,
     /// The name of that return for the user, such as "event 7" or "line 3".
     pub event: String,
-    /// The operation that returned at `at`, then the other operations that do not fit after `order`. Never empty.
+    /// The operation that returned at `at`, followed by the other operations whose answers are wrong after `order`. The
+    /// list is never empty.
     pub stuck: Vec<Stuck>,
     /// The longest linearization of operations that were called before `at`.
     pub order: Vec<String>,
@@ -56,7 +57,7 @@ impl fmt::Display for Stuck {
     }
 }
 
-/// How many operations of the order are shown.
+/// The number of operations from the linearization that the report of a violation shows.
 const ORDER_SHOWN: usize = 5;
 
 impl fmt::Display for Violation {

@@ -69,7 +69,7 @@ fn scenario(args: &Args) -> Scenario {
 mod tests {
     use super::*;
 
-    /// Published figures refer to this load.
+    /// The published benchmark figures were measured with this load, so it must not change unnoticed.
     #[test]
     fn the_load_of_calls_is_100_calls_per_second_on_three_members() {
         let scenario = scenario(&Args { load: Load::Calls, seconds: 60, seed: 1, recording: Recording::Checked });

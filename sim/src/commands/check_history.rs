@@ -94,7 +94,7 @@ fn check_file(path: &Path, options: Options) -> Result<(Format, Judgement), Stri
     Ok(checked)
 }
 
-/// The client that a folder of etcd's report belongs to.
+/// Returns the client that a folder of etcd's report belongs to.
 fn client_of(folder: &Path) -> Option<&str> {
     folder.file_name()?.to_str()?.strip_prefix("client-")
 }

@@ -46,9 +46,10 @@ limits.log_tail_bytes = 65_536
 "#;
 /// The writes in a simulated day, which makes about a thousand in a month.
 const WRITES_PER_DAY: u32 = 34;
-/// How long a member has to answer a write before the next member is tried.
+/// The time that a member has to answer a write before the next member is tried.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The day with which the last day is compared. Buffers and log segments have their normal size by then.
+/// The baseline day: resource usage on the last day is compared with usage on this day. Buffers and log segments have
+/// their normal size by then.
 const BASE_DAY: usize = 3;
 /// The bytes that a member may need for the id of each removed member. This applies to memory and to disk separately.
 const REMOVED_ID_BYTES: u64 = 200;
@@ -106,7 +107,8 @@ pub fn main(args: &Args) -> u8 {
     }
 }
 
-/// What grew too much between the base day and the last day.
+/// Returns an error message if a resource has grown too much between the base day and the last day, or if too few
+/// members were removed to tell.
 fn growth(samples: &[Sample]) -> Option<String> {
     let (first, last) = (samples[BASE_DAY - 1], *samples.last()?);
     let more = last.removed - first.removed;

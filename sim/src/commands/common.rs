@@ -79,7 +79,7 @@ pub fn parse_time(text: &str) -> Result<Duration, &'static str> {
     seconds.map(Duration::from_secs).ok_or("expected a number with a unit, such as 90s, 30m or 8h")
 }
 
-/// A progress bar on standard error, if that is a terminal.
+/// Returns a progress bar on standard error, if that is a terminal.
 pub fn progress_bar(length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {wide_msg}").expect("the template is valid");
     ProgressBar::new(length).with_style(style)
@@ -165,13 +165,13 @@ fn run_child(scenario: &Path, seed: u64, mut child: Command) -> Result<Summary, 
     })
 }
 
-/// How many runs are executed in parallel: as many as the option says, or one for each core.
+/// Returns the number of runs to execute in parallel: `jobs` if it is given, and otherwise the number of cores.
 pub fn jobs_or_cores(jobs: Option<NonZeroUsize>) -> NonZeroUsize {
     jobs.or(std::thread::available_parallelism().ok()).unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Works on all items, `jobs` at the same time. `done` gets each item and its result, and returns false to keep further
-/// items from starting.
+/// Calls `work` on all items, with `jobs` threads. `done` gets each item and its result, and returns false to keep
+/// further items from starting.
 pub fn in_parallel<T, R>(
     jobs: NonZeroUsize,
     items: impl Iterator<Item = T> + Send,

@@ -15,7 +15,7 @@ use detcd_sim_core::{
 
 use super::common::{ForkOptions, RunOptions, child, usage_error};
 
-/// How many equal events are shown before the first difference.
+/// The number of equal events that are shown before the first difference.
 const EVENTS_BEFORE: usize = 5;
 
 /// Check that a run is deterministic, by running the same seed three times
@@ -131,7 +131,7 @@ fn report(file: &Path, seed: u64, hashes: &[String], runs: &[(&str, PathBuf); 3]
     1
 }
 
-/// The first line in which two traces differ, after some equal lines.
+/// Returns the first line in which two traces differ, after some equal lines.
 fn first_difference(one: &Path, other: &Path) -> std::io::Result<Option<String>> {
     let mut lines = [BufReader::new(File::open(one)?).lines(), BufReader::new(File::open(other)?).lines()];
     let mut before: Vec<String> = Vec::new();

@@ -13,7 +13,7 @@ use detcd_sim_core::{engine::runner, injected_bugs::BugChoice, report::event_lin
 
 use super::common::{RunOptions, usage_error};
 
-/// How many common events are shown before the first difference.
+/// The number of common events that are shown before the first difference.
 const BEFORE: usize = 5;
 
 /// Show where two runs begin to differ
@@ -107,7 +107,7 @@ pub fn main(args: &Args) -> u8 {
     u8::from(differs)
 }
 
-/// The lines of `events.txt` of this run. If there is no such run, prints the error and returns the exit code.
+/// Returns the lines of `events.txt` of this run. If there is no such run, prints the error and returns the exit code.
 fn load(args: &Args, run_name: &str) -> Result<Vec<String>, u8> {
     let saved = Path::new(run_name).join("events.txt");
     if saved.is_file() {

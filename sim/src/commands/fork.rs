@@ -22,7 +22,7 @@ use super::{
     significance::Rate,
 };
 
-/// How many runs each variant gets at least, with different latencies.
+/// The minimum number of runs for each variant. Each run has different network latencies.
 const RUNS_EACH: u64 = 5;
 /// The number of runs that measure how often the failure occurs when only the latencies change. If the first
 /// [`RUNS_EACH`] runs all fail, the rest are skipped.
@@ -39,7 +39,7 @@ struct Fork<'a> {
     options: &'a RunOptions,
     plan: &'a Plan,
     from: Nanos,
-    /// The failure that the runs are checked for.
+    /// The original run's failure, which each continued run is checked for.
     failure: Failure,
     /// The ids of faults that begin after the failure.
     later: Vec<String>,
@@ -47,7 +47,7 @@ struct Fork<'a> {
     ends: Instant,
 }
 
-/// How many runs failed in the same way, and how many in another one.
+/// Counts the runs that failed like the original run, and those that failed in another way.
 #[derive(Default)]
 struct Counts {
     rate: Rate,
@@ -104,7 +104,8 @@ pub fn compare(
 }
 
 impl Fork<'_> {
-    /// Continues the run without each of these faults, and without all of them, `runs` times each.
+    /// Continues the run with each of these faults left out in turn, and then with all of them left out. Each variant
+    /// is run `runs` times.
     fn try_without(&self, faults: BTreeMap<String, (Nanos, String)>, runs: u64) -> Result<(), String> {
         let without = |(id, (_, name)): (&String, &(Nanos, String))| Variant {
             name: format!("without {name}"),
@@ -172,7 +173,7 @@ impl Counts {
     }
 }
 
-/// The faults between these times that can be dropped. A membership change cannot be dropped once it has begun.
+/// Returns the faults between these times that can be dropped. A membership change cannot be dropped once it has begun.
 fn droppable_faults(plan: &Plan, run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = faults_between(run, from, end);
     let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;
@@ -182,8 +183,8 @@ fn droppable_faults(plan: &Plan, run: &Run, from: Nanos, end: Nanos) -> BTreeMap
     faults
 }
 
-/// The ids of the faults that begin after `end`. They cannot have caused the original failure, but could cause a
-/// similar one in a continued run.
+/// Returns the ids of the faults that begin after `end`. They cannot have caused the original failure, but could cause
+/// a similar one in a continued run.
 fn faults_after(plan: &Plan, run: &Run, end: Nanos) -> Vec<String> {
     let begun: BTreeSet<_> =
         run.history.iter().take_while(|event| event.at <= end).filter_map(injected_fault).collect();
@@ -191,7 +192,8 @@ fn faults_after(plan: &Plan, run: &Run, end: Nanos) -> Vec<String> {
     planned.map(|planned| planned.id.to_string()).filter(|id| !begun.contains(&**id)).collect()
 }
 
-/// The faults that are active at some moment between these times, by their ids: when they began, and their names.
+/// Returns the faults that are active at some moment between these times. The map has each fault's id, with its start
+/// time and its name.
 fn faults_between(run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = BTreeMap::new();
     for stamped in run.history.iter().take_while(|stamped| stamped.at < end) {

@@ -4,11 +4,11 @@
 //! 2026 is 20261224000001.
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How many seeds a day has.
+/// The number of seeds that are reserved for each day.
 pub const A_DAY: u64 = 999_999;
 const SECONDS_A_DAY: u64 = 86_400;
 
-/// The first seed of this day, in UTC.
+/// Returns the first seed of this day, in UTC.
 pub fn first(now: SystemTime) -> u64 {
     let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let (mut year, mut days) = (1970, seconds / SECONDS_A_DAY);
@@ -29,7 +29,7 @@ pub fn first(now: SystemTime) -> u64 {
     ((year * 100 + month) * 100 + days + 1) * (A_DAY + 1) + 1
 }
 
-/// The first seed of the day to which this seed belongs.
+/// Returns the first seed of the day to which this seed belongs.
 pub fn first_of_day(seed: u64) -> u64 {
     seed - seed % (A_DAY + 1) + 1
 }

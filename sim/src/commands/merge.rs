@@ -36,7 +36,7 @@ fn merge(args: &Args) -> Result<u8, String> {
             _ => format!("{dir}: there are results of several commits; choose one with --commit: {commits}"),
         });
     }
-    // A run may have been repeated.
+    // Collect the runs into a map, so that a run that was repeated counts only once.
     let runs = rows.into_iter().map(|row| row.summary);
     let runs: BTreeMap<_, _> =
         runs.map(|summary| ((summary.scenario.clone(), summary.seed, summary.bug.clone()), summary)).collect();

@@ -50,25 +50,26 @@ pub struct Args {
     time: Duration,
 }
 
-/// How many seeds are tried in each scenario of a bug that the swarm does not find.
+/// The number of seeds to try in each of a bug's other scenarios, if the swarm does not find the bug.
 const OTHER_SEEDS: u64 = 20;
 /// A bug that is found within this many runs gets no row of its own.
 const FEW_RUNS: u64 = 5;
 
-/// How a bug was found.
+/// Describes the search that found a bug.
 struct Found {
     scenario: &'static str,
     /// The number of runs, including the one that found the bug.
     runs: u64,
     seconds: f64,
-    /// The checkers that reported the bug, and the reason of an abort, in the order of time.
+    /// The checkers that reported the bug, in chronological order. If the run was aborted, the list includes the
+    /// reason.
     by: Vec<String>,
 }
 
 struct Row {
     bug: InjectedBug,
     swarm: Option<Found>,
-    /// How another scenario found the bug, if the swarm did not.
+    /// The result of another scenario that found the bug, if the swarm did not.
     elsewhere: Option<Found>,
     /// Whether one run of `mixed/calm` finds the bug.
     found_by_calm: bool,
@@ -131,7 +132,8 @@ fn first_found(scenario: &'static str, bug: InjectedBug, seeds: u64) -> Result<O
     Ok(None)
 }
 
-/// What reported a violation in this run, in the order of time. `None` if nothing did.
+/// Runs the scenario with this seed and bug. Returns the names of the checkers that reported a violation, in
+/// chronological order, or `None` if there was no violation.
 fn violated(scenario: &str, seed: u64, bug: InjectedBug) -> Result<Option<Vec<String>>, String> {
     let summary = try_one(Path::new(scenario), seed, 0, Some(BugChoice(Some(bug))))?;
     let by: Vec<_> = summary.failures.into_iter().map(|failed| failed.failure.checker).collect();
@@ -185,7 +187,8 @@ fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     )))
 }
 
-/// The row of the table for this bug, and the number of faults that are left. `before` is how many faults the run had.
+/// Shrinks the run that found this bug. Returns the bug's table row and the number of faults that are left. `before` is
+/// how many faults the run had.
 fn shrink(bug: InjectedBug, seed: u64, before: usize, time: Duration) -> Result<(String, usize), String> {
     let file = Path::new(REPROS).join(format!("{bug}.toml"));
     let began = Instant::now();

@@ -1,4 +1,4 @@
-//! What `run` does with a repro file that does not fail in the recorded way.
+//! Handles the case in which `run` is given a repro file that does not fail in the recorded way.
 //!
 //! Any change to the members' code may change the order in which tasks run, and the times at which messages are sent.
 //! So the file is also tried with other orders and other latencies.
@@ -13,7 +13,7 @@ use detcd_sim_core::{
 
 use super::common::{in_parallel, jobs_or_cores, try_with, usage_error};
 
-/// How many other interleavings are tried, and after them how many other latencies.
+/// The number of other interleavings (orders of tasks) to try. After them, equally many other latencies are tried.
 const TRIES: u64 = 20;
 /// `git bisect run` skips a commit for which the program returns this.
 const EXIT_SKIPPED: u8 = 125;
@@ -70,13 +70,15 @@ pub fn exit_code_of_wrong_file(file: &Path, code: u8) -> u8 {
     if is_repro { EXIT_SKIPPED } else { code }
 }
 
-/// Prints why the file says nothing about this commit, and returns the exit code.
+/// Prints an error that kept the repro file from being tested, and returns the exit code that makes `git bisect` skip
+/// the commit.
 pub fn skip(error: &str) -> u8 {
     eprintln!("cargo sim: {error}");
     EXIT_SKIPPED
 }
 
-/// Prints whether the file has failed in the recorded way, and why that may mean nothing. Returns the exit code.
+/// Prints whether the repro file has failed in the recorded way, and returns the exit code. If it has not, also prints
+/// anything that makes this result inconclusive, such as a fault that was not injected.
 pub fn judge(found: &Found, summary: &Summary) -> u8 {
     if summary.failed_with(&found.failure).is_some() {
         println!("repro     fails as it did: {}", found.failure);

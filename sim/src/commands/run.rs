@@ -141,7 +141,7 @@ pub fn main(args: &Args) -> u8 {
         }
         Some(found) => match repro::find_similar(&args.run.scenario, &plan, &summary, found, args.jobs) {
             Ok(Some(options)) => {
-                exports.clear(); // The run in the child process writes these files instead.
+                exports.clear(); // The child process writes the export files instead.
                 repro::run_again(&options)
             }
             Ok(None) => {

@@ -12,7 +12,7 @@ use super::common::progress_bar;
 /// The time after which the speed of a run counts as known.
 const MEASURED: Duration = Duration::from_secs(3);
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
-/// A run that has this much time left is worth a warning.
+/// The estimated remaining time from which a run counts as long enough for a warning.
 const LONG: Duration = Duration::from_secs(45);
 
 pub struct RunProgress<'a> {
@@ -21,7 +21,7 @@ pub struct RunProgress<'a> {
     started: Instant,
     bar: ProgressBar,
     is_silent: bool,
-    /// When the last line was printed, since the start.
+    /// The time at which the last progress line was printed, measured from the start.
     printed_at: Cell<Option<Duration>>,
 }
 

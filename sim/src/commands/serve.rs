@@ -108,7 +108,7 @@ impl Args {
         Ports::open(listen, machines)
     }
 
-    /// How reports name the scenario.
+    /// Returns the name of the scenario for reports.
     fn name(&self) -> String {
         self.scenario.as_ref().map_or(format!("--members {}", self.members), |path| path.display().to_string())
     }

@@ -52,7 +52,7 @@ pub struct Args {
 enum Place {
     Event(u64),
     Time(Nanos),
-    /// This many events later, or earlier if the number is negative.
+    /// Moves forward by this many events, or backward if the number is negative.
     Step(i64),
 }
 
@@ -72,8 +72,8 @@ impl FromStr for Place {
 }
 
 impl Place {
-    /// The number of events up to and including this place. `shown` is the result for the place that was shown last,
-    /// from which a step counts.
+    /// Returns the number of events up to and including this place in the history. `shown` is that number for the place
+    /// that was shown last, and a `Step` is relative to it.
     fn count(self, history: &[Stamped], shown: usize) -> usize {
         match self {
             Place::Event(number) => history.partition_point(|event| event.sequence <= number),

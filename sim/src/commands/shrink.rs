@@ -40,17 +40,19 @@ const NUMBERS: [(&str, &str, i64); 6] = [
     ("workload", "keys", 1),
     ("workload", "ops_per_second", 1),
 ];
-/// Settings that are not left out, because the defaults would make a run longer, or because they say what is tested.
+/// The settings that shrinking never removes, because their defaults would make a run longer, or because they define
+/// what is tested.
 const KEPT: [&str; 5] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder"];
 /// The shortest `run_ms` that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
-/// How many other interleavings (orders of tasks) the shrunk run is tried with.
+/// The number of other interleavings (orders of tasks) that the shrunk run is tried with.
 const INTERLEAVINGS: u64 = 20;
 /// The time limit for trying the shrunk run with other interleavings.
 const LAST_RUNS: Duration = Duration::from_secs(20);
 /// The largest size of a repro file that lists the clients' calls, in bytes.
 const CALLS_BYTES_MAX: usize = 1 << 20;
-/// How often each candidate is tried, each time with different luck, if the failure depends on luck.
+/// The number of attempts for each candidate if the failure depends on luck. Each attempt has another order of tasks or
+/// another seed.
 const TRIES: u64 = 4;
 
 /// Reduce a failing run to the faults and settings that its failure needs
@@ -147,7 +149,8 @@ enum Needs {
     Unknown,
     /// The run fails so seldom that many more runs would be needed to tell.
     TooSeldom,
-    /// The failure needs each fault. Without any one of them the run does not fail, whatever the luck.
+    /// The failure needs every remaining fault. With any one of them removed, the run did not fail with any order of
+    /// tasks or seed that was tried.
     Each,
 }
 
@@ -170,18 +173,18 @@ struct Shrinking<'a> {
     dir: PathBuf,
     /// The smallest repro that still fails.
     best: Repro,
-    /// When the smallest repro fails. See [`Failed::at_ms`].
+    /// The simulated time at which the smallest repro fails. See [`Failed::at_ms`].
     failed_at_ms: Option<u64>,
     started: Instant,
     bar: ProgressBar,
     ends: Instant,
     runs: u64,
-    /// The candidates that do not fail.
+    /// The texts of the candidates that were run and did not fail, so that they are not run again.
     holding: Mutex<HashSet<String>>,
-    /// How often each candidate is tried, each time with different luck.
+    /// The number of attempts for each candidate. Each attempt has another order of tasks or another seed.
     tries: u64,
     needs: Needs,
-    /// Why the work cannot go on.
+    /// The error that has stopped the shrinking, if any.
     error: Option<String>,
 }
 
@@ -233,7 +236,7 @@ impl Shrinking<'_> {
         });
     }
 
-    /// Ends the faults at the time of the violation.
+    /// Tries to shorten the repro so that its faults end at the time of the violation.
     fn end_at_violation(&mut self) {
         let Some(ms) = self.failed_at_ms.filter(|ms| *ms < self.best.run_ms()) else { return };
         let without_later = self.best.without_faults_from(Duration::from_millis(ms));
@@ -321,7 +324,8 @@ impl Shrinking<'_> {
         self.reduce(least, number, with);
     }
 
-    /// Looks for the least number with which the run fails. `number` reads it, and `with` changes it.
+    /// Searches for the smallest value of a numeric setting, down to `least`, with which the run still fails. `number`
+    /// reads the setting, and `with` changes it.
     fn reduce(&mut self, mut least: i64, number: impl Fn(&Repro) -> Option<i64>, with: impl Fn(&Repro, i64) -> Repro) {
         while let Some(most) = number(&self.best).filter(|most| *most > least) {
             let middle = least + (most - least) / 2;
@@ -335,8 +339,8 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Keeps the first candidate that fails, and returns its position. Tries the candidates again with different luck
-    /// if that matters.
+    /// Keeps the first candidate that fails, and returns its index. If the failure depends on luck, the candidates are
+    /// retried with other orders of tasks or other seeds.
     fn try_all(&mut self, candidates: &[Repro]) -> Option<usize> {
         (0..self.tries).find_map(|luck| {
             let candidates: Vec<_> = candidates.iter().map(|repro| repro.with_luck(luck)).collect();
@@ -420,10 +424,10 @@ impl Shrinking<'_> {
     }
 }
 
-/// Where a setting is: the names of its tables, then its own.
+/// The path of a setting: the names of the tables that contain it, followed by its own name.
 type SettingPath = Vec<String>;
 
-/// The settings that may be left out.
+/// Returns the settings that may be left out.
 fn droppable(settings: &Table) -> Vec<SettingPath> {
     paths(settings).into_iter().filter(|path| !KEPT.contains(&&*path[0])).collect()
 }

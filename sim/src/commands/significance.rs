@@ -1,16 +1,16 @@
 //! Decides whether a fault matters when a failure also depends on luck, that is, on the order of tasks and on how long
 //! messages take.
 //!
-//! A run that does not fail without a fault says little, because another change might have had the same effect. So
-//! first the run is repeated with all its faults and different luck. That tells how many runs without the fault must
-//! hold to rule out chance.
+//! If a run passes once a fault is removed, that proves little, because any other change might have made it pass too.
+//! So the run is first repeated with all its faults but different luck. Its failure rate tells how many runs without
+//! the fault must pass to rule out chance.
 
-/// How many runs are tried at most, with or without a fault.
+/// The most runs that are tried, with or without a fault.
 pub const RUNS_MAX: u64 = 40;
 /// The accepted probability of concluding that a fault matters although it does not.
 const ERROR: f64 = 0.05;
 
-/// How often a run fails with different luck.
+/// The failure rate of a run that is repeated with different luck (orders of tasks and latencies).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rate {
     pub failing: u64,
@@ -18,8 +18,8 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// How many runs without a fault must hold to conclude that the failure needs the fault. `None` if the run fails so
-    /// seldom that this would take more than [`RUNS_MAX`].
+    /// Returns how many runs without a fault must pass to conclude that the failure needs the fault. `None` if the run
+    /// fails so seldom that this would take more than [`RUNS_MAX`].
     pub fn runs_needed(self) -> Option<u64> {
         // Count one extra failing run and one extra passing run, so that a few runs that all fail do not look like
         // certainty.

@@ -26,8 +26,8 @@ use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
 /// One run in this many is executed twice.
 const REPEATED: u64 = 20;
-/// The TOML files that a project has beside its scenarios. Any other TOML file must be a scenario, so that none is left
-/// out unnoticed.
+/// The names of TOML files that may lie next to scenarios without being scenarios. Any other TOML file must be a
+/// scenario, so that none is left out unnoticed.
 const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust-toolchain"];
 
 /// Run scenarios with many seeds, and list the failures
@@ -98,7 +98,7 @@ impl FromStr for Seeds {
     }
 }
 
-/// Shard `number` out of `of` shards, counted from 1.
+/// One shard of a sweep. `number` counts from 1, and `of` is the total number of shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Shard {
     number: usize,
@@ -106,7 +106,8 @@ struct Shard {
 }
 
 impl Shard {
-    /// Whether this run belongs to the shard. A hash decides that, so that each shard gets all scenarios.
+    /// Returns whether this run belongs to the shard. Runs are assigned by a hash, so that each shard gets runs of
+    /// every scenario.
     fn has(self, (scenario, seed): &Item) -> bool {
         Seed(*seed).child(&scenario.display().to_string(), 1).0 % self.of as u64 == self.number as u64 - 1
     }
@@ -139,7 +140,8 @@ pub fn main(args: &Args) -> u8 {
     sweep(args).unwrap_or_else(usage_error)
 }
 
-/// The scenarios in this folder and below it, or the scenarios of this family. Any other path is returned as it is.
+/// Returns the scenarios in this folder and below it, or the scenarios of this family. Any other path is returned as it
+/// is.
 fn scenarios_of(path: &Path) -> Vec<PathBuf> {
     let mut files = files_in(path);
     if files.is_empty() && !path.is_file() {
@@ -219,7 +221,7 @@ struct Sweep<'a> {
 impl Sweep<'_> {
     /// Adds a run. Returns false if no more runs are to begin.
     fn add(&mut self, summary: Summary) -> bool {
-        // After an error, a part of a row may be in the file, so nothing is appended to it.
+        // After a write error the file may end with a partial row, so nothing more is appended to it.
         if let Some(results) = self.results.as_mut().filter(|_| self.write_error.is_none()) {
             self.write_error = results.write(&summary).err();
         }
@@ -227,7 +229,7 @@ impl Sweep<'_> {
             println!("{}", serde_json::to_string(&summary).expect("a result can be written as JSON"));
         }
         if let Some(saved) = self.totals.add(summary).and_then(|dropped| dropped.saved) {
-            // The saved run only takes up space, so an error does not matter.
+            // If the removal fails, the saved run only wastes space, so the error is ignored.
             let _ = fs::remove_dir_all(self.saved_runs.join(saved));
         }
         self.write_error.is_none() && !(self.args.fail_fast && self.totals.result() == RunResult::Violated)
@@ -263,7 +265,7 @@ fn is_planned(args: &Args, seeds: Seeds, summary: &Summary) -> bool {
         }
 }
 
-/// Executes a run. One in [`REPEATED`] is executed again, and must be the same.
+/// Executes a run. One run in [`REPEATED`] is executed a second time, and both executions must be identical.
 fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
     let bug = args.inject_bug;
     let failed = |summary: Summary, checker: &str, expected: &str, why: String| Summary {
@@ -314,7 +316,7 @@ fn shrink(args: &Args, totals: &Totals, saved_runs: &Path) -> Result<(), String>
 struct Results {
     file: File,
     commit: String,
-    /// The results of this commit that were in the file.
+    /// The results for this commit that the file already had when the sweep began.
     earlier: Vec<Summary>,
 }
 
@@ -337,7 +339,7 @@ impl Results {
     }
 }
 
-/// What is needed to tell how long a sweep will still take.
+/// Tracks the progress of a sweep, to estimate its remaining time.
 struct Progress {
     started: Instant,
     time: Option<Duration>,
@@ -345,7 +347,7 @@ struct Progress {
     skipped: u64,
     planned: u64,
     bar: ProgressBar,
-    /// When the last line was printed in place of the bar.
+    /// The time at which the last progress line was printed. Lines replace the progress bar if there is no terminal.
     printed: Instant,
 }
 

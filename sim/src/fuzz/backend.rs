@@ -1,4 +1,5 @@
-//! A bbolt file without a checksum, as etcd writes it. What is loaded from it is hashed, changed, and written again.
+//! Fuzzes the reader of bbolt files. The files have no checksum, like those that etcd writes. The loaded state is
+//! hashed, changed, and written again.
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -34,7 +35,7 @@ fn apply(state: &mut StateMachine, command: LoggedCommand) {
     state.apply(Index(state.applied().0 + 1), state.applied_term().max(Term(2)), command, true);
 }
 
-/// The file after `requests` requests, and after `large_puts` puts that need pages of their own.
+/// Builds a bbolt file by applying `requests` requests, and then `large_puts` puts that need pages of their own.
 fn file(requests: usize, large_puts: usize) -> Vec<u8> {
     let mut state = requests::run(requests::new_log(), []).expect("a new member starts").state_machine().clone();
     COMMANDS[..requests].iter().for_each(|command| apply(&mut state, command.clone()));
@@ -84,7 +85,7 @@ fn use_state(mut state: StateMachine) {
     View::new(state).hash();
 }
 
-/// A file in which each page after the meta pages claims to extend over 16 TB.
+/// Returns a file in which each page after the meta pages claims to extend over 16 TB.
 fn excesses() -> Vec<Vec<u8>> {
     let mut file = file(4, 5);
     file.chunks_mut(4_096).skip(2).for_each(|page| page[12..16].fill(0xff));

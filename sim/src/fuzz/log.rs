@@ -40,7 +40,7 @@ fn members() -> StateMachine {
     requests::run(requests::new_log(), []).expect("a new member starts").state_machine().clone()
 }
 
-/// A segment with `count` requests.
+/// Returns a segment with `count` requests.
 fn segment(count: usize) -> Vec<u8> {
     let (mut writer, mut bytes, new) = (Writer::new(0), Vec::new(), requests::new_log());
     writer.begin(&mut bytes, Metadata { member: MemberId(1), cluster: ClusterId(1) }, None);
@@ -77,7 +77,7 @@ fn damage_segment(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     frames(records)
 }
 
-/// The records of a valid segment.
+/// Returns the records of a valid segment.
 fn records(mut segment: &[u8]) -> Vec<walpb::Record> {
     let mut records = Vec::new();
     while let Some((head, rest)) = segment.split_first_chunk() {

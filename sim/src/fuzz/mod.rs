@@ -51,7 +51,7 @@ pub static READERS: [&Reader; 8] = [
     &recordings::RECORDING,
 ];
 
-/// What a reader has done with an input.
+/// The result of giving one input to a reader.
 pub struct Reading {
     pub is_accepted: bool,
     pub memory_bytes: usize,
@@ -90,7 +90,7 @@ impl Reader {
     }
 }
 
-/// A nesting depth that no stack could bear.
+/// A nesting depth that would overflow the stack of a recursive reader.
 const DEPTH: usize = 20_000;
 
 fn nested(before: &str, open: &str, close: &str, after: &str) -> Vec<u8> {

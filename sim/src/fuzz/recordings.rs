@@ -48,7 +48,7 @@ fn read(input: &[u8]) -> bool {
     }
 }
 
-/// A recording that claims a text of the greatest possible length after its first line.
+/// Returns a recording whose first line is followed by a length field with the greatest possible value.
 fn excesses() -> Vec<Vec<u8>> {
     let line = RECORDING.samples[0].split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
     vec![with_checksum(&[line, &[1], &[0xff; 9], &[1]].concat())]

@@ -1,4 +1,5 @@
-//! Fuzzes requests as the JSON gateway takes them. They are also the entries of the other readers' samples.
+//! Fuzzes the requests of the JSON gateway. The sample requests also serve as log entries in the samples of the other
+//! readers.
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -58,13 +59,13 @@ fn to_protobuf(method: usize, text: &[u8]) -> Option<Vec<u8>> {
     json::to_protobuf(kind, &text[..ObjectEnd::default().find(text).unwrap_or(text.len())]).ok()
 }
 
-/// The log of a new cluster of two members, which are called 1 and 2.
+/// Returns the log of a new cluster of two members, which are called 1 and 2.
 pub fn new_log() -> Recovered {
     let member = |id| Member { id: MemberId(id), ..Member::initial("m", vec![format!("http://m{id}:2380")], "") };
     bootstrap_log(&[member(1), member(2)])
 }
 
-/// All requests, as the entries of term 2 that follow [`new_log`].
+/// Returns all requests, as the entries of term 2 that follow [`new_log`].
 pub fn entries() -> Vec<Entry> {
     let entry = |(number, (_, tag, text)): (usize, &(&str, u32, &str))| {
         let request = to_protobuf(number, text.as_bytes()).expect("the samples are valid");

@@ -73,7 +73,8 @@ impl Injector {
         Ok(())
     }
 
-    /// The targets and what the fault would do to them, or why it cannot be injected now.
+    /// Chooses the targets of a fault, and returns them with the fault's effect on them. The error says why the fault
+    /// cannot be injected now.
     fn choose(&self, planned: &PlannedFault) -> Result<(Vec<NodeNumber>, Harm), String> {
         let (on, all) = (self.on.lock(), numbers(self.nodes));
         let works =

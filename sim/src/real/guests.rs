@@ -23,7 +23,7 @@ pub struct Guests {
 struct Machine {
     guest: Guest,
     pause: Option<Pause>,
-    /// Whether the history says that the member runs.
+    /// Whether the member is running according to the events recorded in the history.
     is_started: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What can be done to the members, whether they are processes of the real machine or guests.
+//! Defines the operations on members, such as starting and killing them, for both real processes and guests.
 use std::{io, path::Path};
 
 use detcd_core::state_machine::membership::Member;
@@ -44,7 +44,7 @@ fn address(node: NodeNumber) -> Address {
     Address { name: node.to_string(), tls: false, client: socket(client_url(node)), peer: socket(peer_url(node)) }
 }
 
-/// The flags of a member whose data is below `dir`.
+/// Returns the flags of a member whose data is below `dir`.
 pub fn flags(node: NodeNumber, cluster: &Cluster, dir: &Path) -> Flags {
     let all = Addresses { members: numbers(cluster.nodes).into_iter().map(address).collect() };
     let mut flags = Flags::initial(&address(node), &dir.join(node.to_string()), &all, TOKEN);

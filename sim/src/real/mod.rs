@@ -46,9 +46,9 @@ use parking_lot::Mutex;
 
 use self::{faults::Injector, guests::Guests, members::Members, processes::Processes, sockets::Sockets};
 
-/// How often a member is asked for its role.
+/// The interval at which a member is asked for its Raft role.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a member has to answer the request for its role.
+/// The time that a member has to answer the request for its Raft role.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists the features of the scenario that cannot be used with real members. `are_guests` says whether they run inside
@@ -119,7 +119,8 @@ async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Path) {
     let run =
         async { drive(plan, shared, &recorder, members, clients).await.expect("nothing fails that is done to guests") };
     runner::judge_programs(&programs, run, shared).await;
-    // Keep only the result for the programs themselves, because members print no lines that feed other checks.
+    // Keep only the check of how the programs themselves behaved. The other checks depend on lines that programs print,
+    // and members print no such lines.
     shared.lock().checks.retain(|(name, _)| *name == PROGRAMS);
 }
 

@@ -55,7 +55,7 @@ impl Excuse {
     }
 }
 
-/// A command without the caller's environment variables, because they could lead a member to other data.
+/// Returns a command without the caller's environment variables, because they could lead a member to other data.
 fn child(program: &str) -> Command {
     let mut command = Command::new(program);
     let is_passed_on = |name: &str| ["PATH", "TMPDIR"].contains(&name);
@@ -140,7 +140,7 @@ impl Members for Processes {
         self.all[node.0 - 1].process.is_some()
     }
 
-    /// Kills the process. The machine stays on, even for a power loss.
+    /// Kills the process. A power loss is treated as a plain kill, so the machine stays on.
     fn kill(&mut self, node: NodeNumber, _: bool) {
         self.notice_exit(node);
         let Some(mut process) = self.all[node.0 - 1].process.take() else { return };

@@ -3,7 +3,7 @@
 //!
 //! `log_matching` and `state_machine_safety` check more, but need a history from the first entry on.
 //!
-//! What it does not see: hashes and digests that are 0, because they are not known.
+//! This checker ignores hashes and digests that are 0, which stands for an unknown value.
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
@@ -49,7 +49,7 @@ impl Checker for Agreement {
 impl Agreement {
     fn appended(&mut self, node: NodeNumber, index: u64, term: u64, hash: u64) -> Finding {
         let (known, first) = *self.entries.entry((index, term)).or_insert((hash, node));
-        // A sole voter may reuse a term that it has forgotten in a crash.
+        // A member is not compared with itself, because a sole voter may reuse a term that it has forgotten in a crash.
         if first == node {
             return Ok(NOTHING);
         }
@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether the checker accepts the last event, after n1 has reported the earlier ones.
+    /// Returns whether the checker accepts the last event, after n1 has reported the earlier ones.
     fn holds(node: usize, last: NodeEvent) -> bool {
         let mut checker = Agreement::default();
         let mut observe = |node, event| {

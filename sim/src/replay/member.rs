@@ -39,7 +39,7 @@ pub struct Member {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// The replay took all inputs, as the member did.
+    /// The replay handled all recorded inputs without stopping, as the real member did.
     Whole,
     /// The replay panics or halts at the last input, as the member did.
     Stops(String),
@@ -53,7 +53,7 @@ pub enum Seen {
     Read,
 }
 
-/// A recording before its first step.
+/// A recording that has been opened, but not replayed yet.
 pub struct Opening<'a> {
     file: String,
     player: Player<'a>,
@@ -116,7 +116,7 @@ impl<'a> Opening<'a> {
     }
 }
 
-/// Why a replica takes no further step.
+/// The reason why a replayed replica has stopped.
 enum Stop {
     Panic(String),
     Halt(String),
@@ -205,7 +205,8 @@ fn judge(Header { cause, is_masked, .. }: &Header, stop: Option<Stop>, is_last: 
 }
 
 impl Window {
-    /// The list to which events of this time are added. `None` if they are not kept.
+    /// Returns the event list of the chapter that takes events at time `at`, and begins a new chapter if necessary.
+    /// Returns `None` if events at that time are not kept.
     fn chapter(
         &mut self,
         at: Duration,
@@ -240,12 +241,12 @@ impl Member {
         self.config.id == other.config.id && self.begins <= other.ends && other.begins <= self.ends
     }
 
-    /// Whether both members know their clusters, and the two clusters have no member in common.
+    /// Returns whether both members know their clusters, and the two clusters have no member in common.
     pub fn is_stranger_to(&self, other: &Member) -> bool {
         !self.cluster.is_empty() && !other.cluster.is_empty() && self.cluster.is_disjoint(&other.cluster)
     }
 
-    /// Whether the kept events reach to the end of the recording.
+    /// Returns whether the kept events reach to the end of the recording.
     pub fn is_end_kept(&self) -> bool {
         self.events.last().is_some_and(|(at, _)| *at + Duration::from_millis(self.config.election_ms) >= self.ends)
     }

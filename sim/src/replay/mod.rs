@@ -29,7 +29,7 @@ pub struct Replay {
     pub members: Vec<Member>,
     /// The part of the recordings that is shown and checked.
     pub run: Run,
-    /// The time since the Unix epoch at which the times of `run` are 0.
+    /// The start of `run`, as a time since the Unix epoch. The times in `run` are relative to it.
     zero: Duration,
 }
 
@@ -94,7 +94,7 @@ fn check(history: Vec<Stamped>, members: &[Member]) -> Run {
 }
 
 impl Replay {
-    /// What the recordings hold, and how each replay has ended.
+    /// Returns a report of what the recordings contain, and of how each replay has ended.
     pub fn report(&self) -> String {
         let mut text = String::new();
         self.write_report(&mut text).expect("writing to a String cannot fail");
@@ -151,7 +151,7 @@ impl Replay {
         Ok(())
     }
 
-    /// A scenario with the calls and the faults of the last seconds.
+    /// Returns a scenario with the calls and the faults of the last seconds.
     pub fn scenario(&self) -> String {
         scenario::of(&self.members)
     }

@@ -22,7 +22,7 @@ use super::member::{Member, Seen};
 
 /// The time that the scenario allows for the first election, in election timeouts.
 const LEAD_IN: u64 = 4;
-/// How much of the end of the recordings is used, in election timeouts.
+/// The length of the final part of the recordings that becomes the scenario, in election timeouts.
 const SPAN: u64 = 20;
 /// The length of the scenario's recovery phase, in election timeouts.
 const RECOVERY: u64 = 15;
@@ -33,7 +33,7 @@ const READ_KEY: &str = "k0";
 const ISOLATION: &str = "kind = 'partition', shape = 'isolate'";
 const STALL: &str = "kind = 'slow_fsync', stalled = true";
 
-/// Something that has disturbed a member between two times.
+/// A period in which a member seems to have suffered a fault, such as an isolation or a disk stall.
 struct Trouble {
     kind: &'static str,
     is_of_leader: bool,

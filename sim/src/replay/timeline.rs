@@ -11,7 +11,7 @@ use detcd_sim_core::{
 
 use super::member::{Member, Seen};
 
-/// How many characters of a write are shown.
+/// The most characters of a write request that are shown.
 const WRITE_CHARS_MAX: usize = 200;
 
 /// Gives each member a node, in the order of their names.
@@ -58,12 +58,12 @@ fn event(node: NodeNumber, seen: &Seen) -> Option<Event> {
     }
 }
 
-/// A sender and a receiver, by their positions in the list, and the time that a message took by their clocks, in
-/// microseconds.
+/// The delay of one message: the sender's and the receiver's index in the list of members, and the time of arrival
+/// minus the time of sending, in microseconds. Each time is read from that member's own clock.
 type Delay = (usize, usize, i64);
 
-/// The delays of the messages that were sent once and received once. Other messages cannot be matched up, such as
-/// heartbeats, which all look the same.
+/// Returns the delays of the messages that were sent once and received once. Other messages cannot be matched up, such
+/// as heartbeats, which all look the same.
 fn delays(members: &[Member]) -> Vec<Delay> {
     let mut messages: BTreeMap<_, [Vec<(usize, i64)>; 2]> = BTreeMap::new();
     for (place, member) in members.iter().enumerate() {
@@ -85,7 +85,8 @@ fn delays(members: &[Member]) -> Vec<Delay> {
     messages.values().filter_map(delay).collect()
 }
 
-/// The smallest amounts by which `count` clocks must be moved forward.
+/// Returns the smallest amount by which each of `count` clocks must be moved forward so that no message arrives before
+/// it was sent.
 fn shifts(delays: &[Delay], count: usize) -> Vec<Duration> {
     let mut shifts = vec![0; count];
     for _ in 0..count {

@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 
 use super::{Served, fault_request};
 
-/// How long a request waits until a fault has ended. Changes of the membership must be completed first.
+/// The longest time that a request waits for a fault to end. A fault that changes the membership must complete that
+/// change before it can end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a waiting request polls the fault.
+/// The interval at which a waiting request polls the state of its fault.
 const LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,7 +129,7 @@ impl Control {
         }
     }
 
-    /// Changes what the report will say of a fault that was asked for.
+    /// Modifies the stored entry of the requested fault with this id. The report shows that entry.
     fn change(&self, id: &str, change: impl FnOnce(&mut FaultEntry)) {
         self.served.lock().faults.iter_mut().find(|entry| entry.name == id).map(change);
     }
@@ -147,7 +148,7 @@ impl Control {
         }
     }
 
-    /// The ids of faults that were asked for and wait for their event.
+    /// Returns the ids of faults that were asked for and wait for their event.
     fn waiting(&self) -> Vec<String> {
         let injected = self.injector.injected();
         let asked = self.served.lock().faults.iter().map(|entry| entry.name.clone()).collect::<Vec<_>>();

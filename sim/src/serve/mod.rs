@@ -53,9 +53,10 @@ const OPERATOR_NUMBER: u64 = 200;
 const OUTSIDE_NUMBER: u64 = 201;
 /// A time that is longer than any run.
 const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// The exit that is always allowed, because clients may remove members.
+/// A member may always exit because it was removed, since clients can remove members.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
-/// The checkers that need no client calls, or only the few at the end.
+/// The checkers that `serve` uses. They need either no client calls, or only the few simulated calls at the end of the
+/// run.
 const CHECKERS: [&str; 11] = [
     "trials",
     "durability",
@@ -70,7 +71,7 @@ const CHECKERS: [&str; 11] = [
     "recovery",
 ];
 
-/// What the ports send to the simulation.
+/// A message from the thread that owns the real ports to the simulation.
 pub enum Request {
     /// A client has connected to this member. The simulation has the other end of the stream. If the connection breaks,
     /// the simulation reports that through `broken`.
@@ -86,25 +87,26 @@ pub enum Request {
     Stop,
 }
 
-/// The simulation's end of the ports.
+/// The simulation's side of its link to the thread that owns the real ports.
 pub struct Outside {
     /// The URL of each machine, at which its member is reached.
     pub client_urls: Vec<String>,
     pub requests: mpsc::UnboundedReceiver<Request>,
-    /// The simulation signals through this as soon as the cluster serves.
+    /// The simulation sends on this channel as soon as the cluster is ready for clients.
     pub serves: oneshot::Sender<()>,
 }
 
-/// What happened during `serve`, apart from the run itself.
+/// The results of `serve` that the `Run` does not include.
 #[derive(Debug, Default)]
 pub struct Served {
     /// The faults that were asked for.
     pub faults: Vec<FaultEntry>,
-    /// How far simulated time has fallen behind real time.
+    /// The amount by which simulated time has fallen behind real time.
     pub lost: Duration,
 }
 
-/// Serves the cluster until it is told to stop. Afterwards the plan has all faults of the run.
+/// Serves the cluster until it is told to stop, and then adds the requested faults to `plan`. Returns the run, and how
+/// far it has fallen behind real time.
 pub fn run(plan: &mut Plan, outside: Outside) -> (Run, Duration) {
     let served = Arc::new(Mutex::new(Served::default()));
     plan.scenario = Arc::new(without_clients(&plan.scenario));
@@ -170,7 +172,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     cluster.numbers().for_each(|number| cluster.allow_exit(number, REMOVED));
     shared.lock().faults = injector.fault_stats.clone();
     let pace = Pace::keep();
-    let _ = serves.send(()); // The ports end only with the process, so the receiver is still there.
+    let _ = serves.send(()); // The send cannot fail, because the thread of the ports runs until the process ends.
     let control = Arc::new(Control {
         scenario: scenario.clone(),
         seed,
@@ -207,7 +209,7 @@ fn election(scenario: &Scenario) -> Duration {
     Duration::from_millis(scenario.cluster.election_ms)
 }
 
-/// A new machine on the network, with the links of clients.
+/// Adds a client machine to the simulated network, with the scenario's link settings for clients.
 fn host(cluster: &Cluster, scenario: &Scenario, number: u64) -> Arc<dyn Net> {
     let ip: IpAddr = client_ip(number);
     runner::set_client_links(cluster, &[ip], runner::link(scenario.network.clients));

@@ -31,7 +31,7 @@ const ROUTES: &str = "POST /faults, GET /faults, DELETE /faults/ID, GET /report"
 
 type Requests = UnboundedSender<Request>;
 
-/// Ports that are open, and that nothing serves so far.
+/// The listening sockets, which are bound but not served yet.
 pub struct Ports {
     members: Vec<TcpListener>,
     control: TcpListener,
@@ -62,7 +62,7 @@ impl Ports {
         Ok(Ports { members, control })
     }
 
-    /// The URL of each machine.
+    /// Returns the URL of each machine.
     pub fn client_urls(&self) -> Vec<String> {
         self.members.iter().map(url).collect()
     }
@@ -161,7 +161,8 @@ async fn answer(request: HttpRequest<Incoming>, requests: &Requests) -> Answer {
         Err(answer) => return answer,
     };
     let (answer, answered) = oneshot::channel();
-    let _ = requests.send(Request::Control { command, answer }); // If this fails, there is no answer either.
+    // If the send fails, `answer` is dropped, and the next line returns an error.
+    let _ = requests.send(Request::Control { command, answer });
     answered.await.unwrap_or_else(|_| Answer::error(503, "the cluster is stopping"))
 }
 
@@ -193,7 +194,7 @@ fn response(Answer { status, body }: Answer) -> Response<Full<Bytes>> {
     response.body(Full::from(format!("{body}\n"))).expect("the header is valid")
 }
 
-/// The first signal stops the cluster, and the second one the process.
+/// Handles SIGTERM and SIGINT. The first signal stops the cluster, and the second one ends the process.
 async fn stop_on_signals(requests: Requests) {
     let [Ok(mut terminate), Ok(mut interrupt)] = [SignalKind::terminate(), SignalKind::interrupt()].map(signal) else {
         return; // Without handlers, a signal ends the process at once.

@@ -27,7 +27,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// The index of the entry that the fact is about.
+    /// Returns the index of the entry that the fact is about.
     pub fn index(&self) -> Option<Index> {
         match self {
             Fact::Applied { index, .. } | Fact::Committed { index, .. } => Some(*index),

@@ -33,7 +33,7 @@ const TRANSFER: &[u8] = b"CampaignTransfer";
 
 #[derive(Clone)]
 pub struct Member {
-    /// The image of the member's replica.
+    /// The member's replica, serialised to bytes. This is called its image.
     replica: Vec<u8>,
     pub disk: BatchDisk,
     starts: u64,
@@ -57,7 +57,7 @@ pub enum MemberEvent {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// A client's call, with the index of the last entry that was committed before the call.
+    /// A client makes a request. The index is that of the last entry that was committed before the request.
     Call(Request, Index),
 }
 
@@ -68,7 +68,7 @@ pub struct Setting {
     pub slow_disks: &'static [u8],
 }
 
-/// What a member has done at an event.
+/// The messages that a member has sent and the facts that it has produced while handling one event.
 #[derive(Default)]
 pub struct Effects {
     pub sent: Vec<Message>,
@@ -99,7 +99,8 @@ fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
         limits: Limits::DEFAULT,
         watch_progress_ms: limits::WATCH_PROGRESS_MS,
         lease_checkpoint_ms: None,
-        // The strict check would only exclude some orders of events.
+        // The strict reconfiguration check is off, because it would only keep some orders of events from being
+        // explored.
         strict_reconfig_check: false,
         pre_vote: true,
         learners_max: 1,
@@ -125,18 +126,18 @@ impl Member {
         }
     }
 
-    /// A hash that is equal for equal members.
+    /// Returns a hash that is equal for equal members.
     pub fn hash(&self) -> u128 {
         let rest = (self.starts, (self.read_needs, self.backlog));
         xxh3_128(&[&self.replica[..], &image::to_bytes(&self.disk), &image::to_bytes(&rest)].concat())
     }
 
-    /// The term of the entry at this index in the member's memory.
+    /// Returns the term of the entry at this index in the member's memory.
     pub fn term_of(&self, index: Index) -> Option<Term> {
         self.terms.get(index.0 as usize - 1).copied()
     }
 
-    /// The member after the event, or the rule that it has broken.
+    /// Handles an event. Returns the member's new state and its effects, or else the rule that the member has broken.
     pub fn after(&self, happening: &MemberEvent, setting: Setting) -> Result<(Member, Effects), String> {
         let replica = Reader::new(&self.replica).load().expect("it is the image of a replica");
         let mut running = Running { replica, member: self.clone(), setting, effects: Effects::default() };

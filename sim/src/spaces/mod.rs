@@ -19,16 +19,17 @@ use detcd_sim_core::injected_bugs::{InjectedBug, InjectedBug::*};
 
 pub use self::search::{Explored, explore};
 
-/// A cluster in which n1 leads and all is quiet, together with bounds on what may happen to it.
+/// A state space to explore. It starts with an idle cluster in which n1 leads, and limits how many events of each kind
+/// may happen.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
     pub name: &'static str,
-    /// How often the election timeout of a member that does not lead may expire.
+    /// The most times that an election timeout may expire at a member that does not lead.
     pub timeouts: u8,
-    /// How often a leader's clock ticks. It sends heartbeats at each tick, and counts its followers at every second
-    /// tick.
+    /// The most times that a leader's clock may tick. A leader sends heartbeats at each tick, and checks its quorum at
+    /// every second tick.
     pub ticks: u8,
-    /// How often a member loses power and starts again.
+    /// The most times that a member may lose power and restart.
     pub crashes: u8,
     /// The calls that may be made. Each is made at most once, at any moment.
     pub calls: &'static [Call],
@@ -109,15 +110,15 @@ impl Space {
         3 + usize::from(self.calls.iter().any(|call| call.what == Request::Add))
     }
 
-    /// Whether n2 and n3 play the same role in the space. A removal breaks the symmetry, because a removed leader
-    /// chooses its successor by id.
+    /// Returns whether n2 and n3 play the same role in the space. A removal breaks the symmetry, because a removed
+    /// leader chooses its successor by id.
     fn is_symmetric(&self) -> bool {
         let is_for_both = |call: &Call| call.at.contains(&1) == call.at.contains(&2);
         self.slow_disks.contains(&1) == self.slow_disks.contains(&2)
             && self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(_)))
     }
 
-    /// What may happen, in words.
+    /// Describes the events that may happen in this space, for the user.
     pub fn describe(&self) -> String {
         let counts = [("timeouts", self.timeouts), ("ticks", self.ticks), ("crashes", self.crashes)];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}"));

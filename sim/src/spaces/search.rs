@@ -1,11 +1,12 @@
 //! Visits the states of a space, breadth first.
 //!
-//! A state is the members, what is left of the space's bounds, and a set of items: the messages that were sent, and the
-//! facts. Members and items get numbers, and the core is stepped only once for each member and event.
+//! A state consists of the members, the remaining numbers of timeouts, ticks, crashes and calls, and a set of *items*,
+//! which are the messages sent and the facts so far. Members and items get numbers, and the core is stepped only once
+//! for each member and event.
 //!
 //! Two rules leave out states that show nothing new:
-//! - A message need never arrive, and more facts only make the checks stricter. So a state is covered by one that
-//!   differs from it only by further items.
+//! - A message need never arrive, and more facts only make the checks stricter. So a state can be skipped if another
+//!   state equals it except for having more items. The other state is said to *cover* it.
 //! - If n2 and n3 play the same role in the space, each order of events has a mirror image. So the first timeout, crash
 //!   or call at either of them is at n2. The two differ only in their ids, and in their random timeouts.
 //!
@@ -30,8 +31,8 @@ use super::{
 };
 
 const MEMBERS_MAX: usize = 4;
-/// The most messages that may change a member while it waits for its disk. Its answers wait too, so without a bound the
-/// search would never end.
+/// The most messages that may change a member's state while it waits for an fsync. The member's replies queue up during
+/// that wait, so without a limit the search would never end.
 const BACKLOG_MAX: u8 = 1;
 /// The number of states between two calls of `progress`.
 const PROGRESS_STATES: usize = 1 << 16;
@@ -65,19 +66,19 @@ enum Item {
 }
 
 impl Item {
-    /// Whether two states must agree on this item before they may be joined into one.
+    /// Returns whether two states must agree on this item before they may be joined into one.
     fn must_be_same(&self) -> bool {
         matches!(self, Item::Fact(_)) || self.arrives_once()
     }
 
-    /// Whether this message is delivered at most once. The core's contract forbids repeating a proposal, and each
-    /// repeated request for a read index would be a new state.
+    /// Returns whether this message is delivered at most once. The core's contract forbids repeating a proposal, and
+    /// each repeated request for a read index would be a new state.
     fn arrives_once(&self) -> bool {
         matches!(self, Item::Message(message) if ["propose", "read_index"].contains(&message.kind()))
     }
 }
 
-/// An event at a member, with numbers in place of values.
+/// An event at a member. Messages and calls are given by their numbers, which keeps the event small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Event {
     Receive(ItemNumber),
@@ -85,7 +86,8 @@ enum Event {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// A call, with its position among the space's calls and, for a read, the last entry that was committed.
+    /// A client makes a call. The fields are the call's index in the space's list and, for a read, the index of the
+    /// last committed entry.
     Call(u8, u16),
 }
 
@@ -99,21 +101,22 @@ struct Key {
     /// A bit for each call that was made.
     called: u8,
     is_symmetric: bool,
-    /// A number for the set of this state's items that must be the same in another state before the two are joined. It
-    /// is 0 at the start, and in a search that joins no states.
+    /// Identifies this state's facts and its messages that arrive only once. Two states are joined only if they agree
+    /// on these items. It is 0 in the first state, and in a search that joins no states.
     same: u32,
 }
 
 struct State {
     key: Key,
-    /// The state's items, sorted. Empty once the state is covered.
+    /// The state's items (messages and facts), sorted. The list is cleared once another state makes this one redundant.
     items: Box<[ItemNumber]>,
-    /// A summary of the items, with one bit for each item number modulo 128.
+    /// A bit mask of the items, for quick subset tests. Each item sets the bit of its number modulo 128.
     summary: u128,
     is_covered: bool,
     /// Whether the state is in [`Search::waiting`].
     is_waiting: bool,
-    /// The previous state, the position of a member, and what happened to that member. `None` for a joined state.
+    /// The step that led to this state: the previous state, the index of a member, and the event at that member. It is
+    /// `None` for a joined state.
     origin: Option<(u32, u8, Event)>,
 }
 
@@ -134,7 +137,7 @@ struct Search<'a> {
     states: Vec<State>,
     /// The states that have not been visited since they were added or joined.
     waiting: VecDeque<u32>,
-    /// For each key, the states that no other state covers.
+    /// For each key, the states whose items are not a subset of another state's items.
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
     /// The index of the last entry at the start of the space. Facts about earlier entries are not kept, because they
@@ -178,7 +181,7 @@ fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explo
     }
 }
 
-/// The members after n1 was elected and all messages have arrived, and the facts that arose on the way.
+/// Returns the members after n1 was elected and all messages have arrived, and the facts that arose on the way.
 fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
     let setting = Setting { bug: None, slow_disks: &[] };
     let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());
@@ -267,7 +270,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Every event that may happen next, each with the position of its member.
+    /// Returns every event that may happen next, each with the position of its member.
     fn events(&self, key: Key, items: &[ItemNumber]) -> Vec<(u8, Event)> {
         let mut events = Vec::with_capacity(items.len());
         for item in items {
@@ -409,7 +412,7 @@ impl<'a> Search<'a> {
         self.states.push(State { key, items: items.into(), summary, is_covered: false, is_waiting: true, origin });
     }
 
-    /// The events that lead to this state.
+    /// Returns the events that lead to this state.
     fn path(&self, state: usize) -> Vec<(u8, Event)> {
         let origins = std::iter::successors(self.states[state].origin, |(from, ..)| self.states[*from as usize].origin);
         let mut events: Vec<_> = origins.map(|(_, place, event)| (place, event)).collect();
@@ -448,7 +451,7 @@ fn union(one: &[ItemNumber], other: &[ItemNumber]) -> Vec<ItemNumber> {
     all
 }
 
-/// Whether `some` is a subset of `all`. Both must be sorted.
+/// Returns whether `some` is a subset of `all`. Both must be sorted.
 fn is_subset(some: &[ItemNumber], all: &[ItemNumber]) -> bool {
     let mut all = all.iter();
     some.iter().all(|item| all.find(|other| *other >= item) == Some(item))
@@ -478,7 +481,7 @@ mod tests {
     use super::*;
     use crate::spaces::{Call, QUIET, call};
 
-    /// Counts the states of single members after a put, with a search that leaves nothing out.
+    /// Counts the distinct states that a single member can reach after a put, with a simple search that skips no state.
     fn members_of_plain_search() -> usize {
         let setting = Setting { bug: None, slow_disks: &[] };
         let (quiet, _) = quiet_cluster(3);

@@ -1,4 +1,4 @@
-//! Where the reports of many runs go: to files, and to GitHub Actions if this is one of its jobs.
+//! Writes the reports of many runs to files, and also to GitHub Actions when it runs in a job there.
 use std::{
     env,
     fs::{self, OpenOptions},

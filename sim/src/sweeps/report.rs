@@ -40,7 +40,7 @@ fn runs_of(group: &Group) -> String {
     if group.runs == 1 { "1 run".into() } else { format!("{} runs", group.runs) }
 }
 
-/// The first reason, without a backtrace. The rest is in the saved report.
+/// Returns the first reason for a run's result, without a backtrace. The rest is in the saved report.
 fn why(summary: &Summary) -> String {
     let why = summary.why.first().and_then(|why| why.lines().next()).unwrap_or_default();
     let more = if summary.why.len() > 1 { format!(" (and {} more)", summary.why.len() - 1) } else { String::new() };
@@ -95,7 +95,7 @@ pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
     report.to_string()
 }
 
-/// Commands with which GitHub Actions shows the failures beside the scenario files.
+/// Returns commands with which GitHub Actions shows the failures beside the scenario files.
 pub fn annotations(totals: &Totals) -> String {
     // A line break would end the command.
     let escape = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");

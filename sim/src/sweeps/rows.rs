@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 pub const SAVED: &str = "saved";
 /// The prefix of the files' names.
 const NAME: &str = "runs";
-/// The environment variable with the commit.
+/// The environment variable that names the commit, in place of asking git.
 const COMMIT: &str = "DETCD_COMMIT";
 /// The text that stands in for a commit if there is no repository.
 const NO_COMMIT: &str = "unknown";
-/// The suffix of a commit if there are uncommitted changes.
+/// The suffix that is appended to the commit's hash if there are uncommitted changes.
 const CHANGED: &str = "+";
 
 /// The result of a run, with the commit that produced it.
@@ -29,13 +29,13 @@ pub struct Row {
     pub summary: Summary,
 }
 
-/// The file of a whole sweep, or of one of its shards. `shard` is the shard's number and the number of shards.
+/// Returns the file of a whole sweep, or of one of its shards. `shard` is the shard's number and the number of shards.
 pub fn file(dir: &Path, shard: Option<(usize, usize)>) -> PathBuf {
     let shard = shard.map_or(String::new(), |(number, of)| format!("-{number}-of-{of}"));
     dir.join(format!("{NAME}{shard}.jsonl"))
 }
 
-/// The rows of a file. Lines that a crash has cut off are skipped.
+/// Returns the rows of a file. Lines that a crash has cut off are skipped.
 pub fn read(file: &Path) -> io::Result<Vec<Row>> {
     let mut rows = Vec::new();
     for line in BufReader::new(File::open(file)?).split(b'\n') {
@@ -44,7 +44,7 @@ pub fn read(file: &Path) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// The rows of all files in the folder.
+/// Returns the rows of all files in the folder.
 pub fn read_all(dir: &Path) -> io::Result<Vec<Row>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -76,8 +76,8 @@ pub fn append(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// The current commit, with a suffix if there are uncommitted changes. An untracked scenario counts as such a change.
-/// Where there is no repository, as in a container, [`COMMIT`] has the commit.
+/// Returns the current commit, with a suffix if there are uncommitted changes. An untracked scenario counts as such a
+/// change. Where there is no repository, as in a container, the variable [`COMMIT`] names the commit.
 pub fn commit(scenarios: &[PathBuf]) -> String {
     if let Ok(commit) = env::var(COMMIT) {
         return if commit.is_empty() { NO_COMMIT.into() } else { commit };
@@ -97,7 +97,7 @@ pub fn commit(scenarios: &[PathBuf]) -> String {
     commit.unwrap_or_else(|| NO_COMMIT.into()) + if changed { CHANGED } else { "" }
 }
 
-/// Whether the commit identifies exactly what was run.
+/// Returns whether the commit identifies exactly what was run.
 pub fn is_exact(commit: &str) -> bool {
     !commit.ends_with(CHANGED) && commit != NO_COMMIT
 }

@@ -7,7 +7,8 @@ use detcd_sim_core::{
     report::{RunResult, Summary},
 };
 
-/// How many runs of each group are kept. The folders of all others are deleted, because a run needs about 20 MB.
+/// The number of runs that are kept for each kind of failure. The folders of all others are deleted, because a run
+/// needs about 20 MB.
 const KEPT: usize = 3;
 
 #[derive(Default)]
@@ -74,7 +75,7 @@ impl Totals {
         self.groups.iter().filter(|((other, _), _)| *other == result).map(|(_, group)| group.runs).sum()
     }
 
-    /// The number of runs with each result.
+    /// Formats the numbers of runs that hold, are violated and are undecided.
     pub fn results(&self) -> String {
         let [violated, undecided] = [RunResult::Violated, RunResult::Undecided].map(|result| self.count(result));
         format!("{} hold, {violated} violated, {undecided} undecided", self.holds)
@@ -88,14 +89,14 @@ impl Totals {
         }
     }
 
-    /// The result of all runs together.
+    /// Returns the result of all runs together.
     pub fn result(&self) -> RunResult {
         self.groups.keys().next().map_or(RunResult::Holds, |(result, _)| *result)
     }
 }
 
-/// The size by which failing runs are ranked. The fewer faults and the earlier the violation, the sooner its cause is
-/// found.
+/// Returns the size by which failing runs are ranked. The fewer faults and the earlier the violation, the sooner its
+/// cause is found.
 fn size(summary: &Summary) -> (u64, u64) {
     let faults = summary.faults.iter().map(|stats| stats.injected).sum();
     (faults, summary.failures.first().and_then(|failed| failed.at_ms).unwrap_or(summary.simulated_ms))

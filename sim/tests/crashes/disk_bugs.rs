@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 pub enum DiskBug {
     /// Never syncs this directory.
     NoDirSync(&'static str),
-    /// Never syncs the files in a directory (first field) whose name at the time of opening has some ending (second
-    /// field). With the ending `.wal`, the disk also has no space for new segments, because these are opened under a
-    /// temporary name and so would escape the bug.
+    /// Never syncs certain files. The first field is their directory, and the second is the suffix that their name has
+    /// when they are opened. With the suffix `.wal`, the disk also has no space for new segments, because a new segment
+    /// is opened under a temporary name and so would escape the bug.
     NoSync(&'static str, &'static str),
     /// Renames the files of a snapshot only after the next sync of the WAL, which is the sync of the snapshot record.
     LateRename,
@@ -24,7 +24,7 @@ pub enum DiskBug {
     NoSpaceForSegment,
     /// Never truncates the tail of the WAL. There is no space for new segments either.
     NoTruncate,
-    /// Removes old segments as soon as the snapshot has its name, before the snapshot record is durable.
+    /// Removes old WAL segments as soon as the snapshot file has its final name, before the snapshot record is durable.
     EarlySegmentRemoval,
 }
 

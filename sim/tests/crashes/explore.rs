@@ -40,10 +40,10 @@ use crate::{
 /// applies to unsynced file names and lengths.
 const EVERY_SUBSET_MAX: usize = 8;
 
-/// How much was explored.
+/// Statistics of an exploration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Crash points in the script, in starts, and after them.
+    /// The number of crash points that were tried, in the script, during starts, and after starts.
     pub crash_points: u64,
     /// Outcomes of power losses, over all crash points.
     pub power_losses: u64,
@@ -62,7 +62,7 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Why an exploration ended early.
+/// The reason why an exploration ended early.
 #[derive(Debug)]
 pub enum ExploreError {
     /// The script failed, or did not reach its crash point, so nothing was explored.
@@ -157,8 +157,8 @@ pub enum Room {
     None,
 }
 
-/// A digest that is equal for disks that a start cannot tell apart. The content of temporary files does not count,
-/// because a start ignores it. Only the first of such disks is explored.
+/// Returns a digest that is equal for two disks if a starting member cannot tell them apart. The content of temporary
+/// files does not count, because a start ignores it. Among disks with the same digest, only the first is explored.
 fn digest(image: &Image) -> u64 {
     image.digest_where(&|name| !name.ends_with(".tmp"))
 }
@@ -184,7 +184,7 @@ struct Start {
     disk_after: u64,
 }
 
-/// Keeps the events since the disk got its content, for error messages.
+/// Records the disk's events since its content was last set, for error messages.
 #[derive(Default)]
 pub struct EventLog(Mutex<Vec<DiskEvent>>);
 
@@ -365,7 +365,7 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// The last events of the disk.
+    /// Returns the last events of the disk.
     fn last_events(&self) -> String {
         let events = self.event_log.0.lock();
         let last = events.iter().rev().take(3).rev().map(|op| format!("{op:?}"));
@@ -460,7 +460,7 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// The next actions of a member whose leader sends it all committed entries. They end with a checkpoint.
+    /// Returns the next actions of a member whose leader sends it all committed entries. They end with a checkpoint.
     fn next_actions(&self, found: &MemberState) -> Vec<Action> {
         let history = &self.script.history;
         let (last, known) = (history.last(), found.hard_state.commit.0.max(found.snapshot));
@@ -521,9 +521,9 @@ fn check_same(found: &MemberState, expected: &MemberState) -> Result<(), String>
     if found == expected { Ok(()) } else { Err(format!("found {found:?}\n    expected {expected:?}")) }
 }
 
-/// The power losses to try, as masks for [`SimDisk::image_after_loss`]: every subset of the names and lengths, combined
-/// with every subset of the sectors. If there are too many items, the subsets are only: all, none, each single item,
-/// and all but one item.
+/// Returns the power losses to try, as masks for [`SimDisk::image_after_loss`]: every subset of the names and lengths,
+/// combined with every subset of the sectors. If there are too many items, the subsets are only: all, none, each single
+/// item, and all but one item.
 fn power_loss_masks(pending: &[Unsynced]) -> BTreeSet<u64> {
     let bits = |sectors: bool| {
         let of_kind = pending.iter().enumerate();

@@ -92,14 +92,14 @@ impl History {
         SnapshotRecord { index: Index(index), term: Term(self.term(index)), configuration }
     }
 
-    /// The snapshot after entry `index`, as a member writes it to a file.
+    /// Returns the snapshot after entry `index`, as a member writes it to a file.
     pub fn snapshot_file(&self, index: u64) -> Vec<u8> {
         let mut writer = Writer::new(View::new((*self.snapshot(index).0).clone()));
         std::iter::from_fn(|| writer.next_chunk(1 << 20)).flatten().collect()
     }
 }
 
-/// An entry that a leader appended, but that was never committed.
+/// Returns an entry that a leader appended, but that was never committed.
 pub fn uncommitted(index: u64, term: u64, size: usize) -> Entry {
     put(index, term, size, "other")
 }
@@ -139,12 +139,12 @@ pub fn hard_state(term: u64, commit: u64) -> HardState {
     HardState { term: Term(term), vote: MemberId(0), commit: Index(commit) }
 }
 
-/// A batch that must be durable before the member responds.
+/// Returns a batch that must be durable before the member responds.
 pub fn batch(entries: Vec<Entry>, hard_state: Option<HardState>) -> Persist {
     Persist { id: PersistId(0), hard_state, entries, snapshot: None, sync: true }
 }
 
-/// A batch that has no entries and need not be synced at once.
+/// Returns a batch that has no entries and need not be synced at once.
 pub fn unsynced(hard_state: HardState) -> Persist {
     Persist { sync: false, ..batch(Vec::new(), Some(hard_state)) }
 }

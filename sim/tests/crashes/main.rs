@@ -80,7 +80,7 @@ fn state_found_after_a_failed_sync_is_durable() {
     assert!(failed > 300, "only {failed} syncs failed");
 }
 
-/// Without space, a start continues with the last segment, because it cannot create a new one.
+/// If the disk is full, a starting member cannot create a new WAL segment, so it keeps appending to the last one.
 #[test]
 fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
     for script in scripts::append() {
@@ -88,8 +88,8 @@ fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
     }
 }
 
-/// Tests the exploration itself. For a member it makes no difference whether its disk ignores a sync or its own code
-/// forgets it, so a forgotten sync would be found, too.
+/// Tests the exploration itself. A disk that ignores a sync has the same effect as code that forgets the sync. So if
+/// the exploration finds these disk bugs, it would also find a forgotten sync.
 #[test]
 fn exploration_finds_missing_and_late_syncs() {
     let table = [

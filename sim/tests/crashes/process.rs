@@ -129,7 +129,7 @@ impl Process {
     }
 }
 
-/// The state that a start has found. Fails if its snapshot is not one of this history.
+/// Returns the state that a start has found. Fails if its snapshot is not one of this history.
 fn member(recovered: &Recovered, history: &History) -> Result<MemberState, String> {
     let Recovered { hard_state, before, entries, snapshot } = recovered;
     let state_machine = &*snapshot.0;
@@ -144,7 +144,7 @@ fn member(recovered: &Recovered, history: &History) -> Result<MemberState, Strin
     Ok(MemberState { hard_state: *hard_state, start: (before.0.0, before.1.0), log, snapshot: applied })
 }
 
-/// The leader's message that precedes a snapshot.
+/// Returns the leader's message that precedes a snapshot.
 fn message(history: &History, index: u64) -> Message {
     let record = history.snapshot_record(index);
     let voters = record.configuration.voters.iter().map(|id| id.0).collect();

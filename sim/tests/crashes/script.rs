@@ -66,7 +66,7 @@ impl MemberState {
         self.log.last().map_or(self.start.0, |(index, ..)| *index)
     }
 
-    /// A member that has just bootstrapped its log.
+    /// Returns a member that has just bootstrapped its log.
     pub fn bootstrapped(history: &History) -> MemberState {
         let bootstrap = history.bootstrap();
         let log = bootstrap.entries.iter().map(|entry| (entry.index, entry.term, hash_entry(entry))).collect();
@@ -79,8 +79,8 @@ impl MemberState {
         self.log.push(entry);
     }
 
-    /// A snapshot replaces the log up to its record. If the log has another entry at that index, the snapshot replaces
-    /// all of it.
+    /// Installs the snapshot whose index and term are `record`, and drops the log up to that index. If the log has no
+    /// entry with that index and term, the whole log is dropped.
     fn install_snapshot(&mut self, record: (u64, u64)) {
         let agrees = self.log.iter().any(|(index, term, _)| (*index, *term) == record);
         self.log.retain(|(index, ..)| agrees && *index > record.0);
@@ -141,7 +141,7 @@ impl ExpectedStates {
         self.states.push(next);
     }
 
-    /// The bounds after a crash that comes after `completed` actions, and before the end of the next one.
+    /// Returns the bounds after a crash that comes after `completed` actions, and before the end of the next one.
     pub fn bounds(&self, actions: &[Action], completed: usize) -> Bounds {
         let end = |count: usize| if count == 0 { 0 } else { self.ends[count - 1] };
         let syncs = |action: &Action| match action {

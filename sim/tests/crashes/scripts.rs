@@ -18,7 +18,7 @@ fn script(name: &str, history: &Arc<History>, segment_bytes: u64, actions: Vec<A
     Script { name: name.to_owned(), history: history.clone(), segment_bytes, actions }
 }
 
-/// The batch with which a member installs a snapshot, in this term of its leader.
+/// Returns the batch with which a member installs a snapshot, in this term of its leader.
 fn install_snapshot(history: &History, index: u64, term: u64) -> Persist {
     Persist { snapshot: Some(history.snapshot_record(index)), ..batch(Vec::new(), Some(hard_state(term, index))) }
 }
@@ -214,7 +214,7 @@ pub fn install() -> Vec<Script> {
     scripts
 }
 
-/// The offset at which the first snapshot record ends, in a log of one segment.
+/// Returns the offset at which the first snapshot record ends, in a log of one segment.
 fn snapshot_record_end(script: &Script) -> usize {
     let (mut writer, mut bytes, bootstrap) = (Writer::new(0), Vec::new(), script.history.bootstrap());
     writer.begin(&mut bytes, script.history.metadata(), None);

@@ -4,7 +4,8 @@ use detcd_tests::support::{binaries::detcd, files, process};
 use std::{fs, time::Duration};
 
 const BOUND: Duration = Duration::from_secs(180);
-/// What each script begins with. The directory `root` is the file system of the container.
+/// The shell code that every script of these tests begins with. The directory `root` is the file system of the
+/// container.
 const BEGINNING: &str = r#"
     ip link set lo up
     trap '[ $? = 0 ] || tail member.log >&2' EXIT

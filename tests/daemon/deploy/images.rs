@@ -34,7 +34,7 @@ fn found(pattern: &str, text: &str) -> Vec<String> {
     pattern.captures_iter(text).map(|groups| groups[1].to_owned()).collect()
 }
 
-/// The image names that a user has after loading the archives of a release.
+/// Returns the image names that a user has after loading the archives of a release.
 fn released() -> BTreeSet<String> {
     let scripts = read("release") + &read("../.github/workflows/release.yml");
     let scripts = scripts.replace("$version", VERSION).replace("${GITHUB_REF_NAME#v}", VERSION).replace('"', "");

@@ -66,7 +66,7 @@ impl Machine {
         self.dir.path().join("data").display().to_string()
     }
 
-    /// The path of the member's log, which every failure message includes.
+    /// Returns the path of the member's log, which every failure message includes.
     fn log(&self) -> PathBuf {
         self.dir.path().join("log")
     }
@@ -91,7 +91,7 @@ impl Machine {
         }
     }
 
-    /// The client port, for a client with a certificate.
+    /// Returns the client port, for a client with a certificate.
     fn secure(&self) -> Site {
         let config = self.certificates.client_config(Some(&self.certificates.client));
         Site { address: self.client, tls: Some(config) }

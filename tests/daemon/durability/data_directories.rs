@@ -154,7 +154,7 @@ fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
 #[test]
 fn a_member_of_an_older_cluster_does_not_prevent_a_new_one() {
     let mut cluster = Cluster::start(3);
-    // The member that will be left over must first learn that the other two have run.
+    // The third member will stay in the old cluster. It must first learn that the other two members have run.
     cluster.catch_up();
     for member in 0..2 {
         cluster.member(member).stop();

@@ -128,7 +128,8 @@ fn an_old_copy_is_still_refused_after_a_thousand_starts() {
     let member = cluster.member(0);
     member.stop();
     put_back(member);
-    // Add 998 runs to `directory.json`, as 998 refused starts would. Really making these starts would take 20 minutes.
+    // Add 998 run ids to `directory.json`, as if the member had refused to start 998 times. Really starting it that
+    // often would take 20 minutes.
     let path = member.data_dir.join("member/directory.json");
     let text = fs::read_to_string(&path).expect("the file");
     let mut content: Value = serde_json::from_str(text.lines().nth(1).expect("two lines")).expect("JSON");

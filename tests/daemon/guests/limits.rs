@@ -34,7 +34,7 @@ impl Drop for Running {
     }
 }
 
-/// The content of `/proc/ID/status`, which is empty if there is no such process.
+/// Returns the content of `/proc/ID/status`, which is empty if there is no such process.
 fn status(id: u32) -> String {
     fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default()
 }

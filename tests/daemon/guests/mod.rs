@@ -21,7 +21,7 @@ struct Scenario {
     dir: TempDir,
 }
 
-/// What a command of the simulator has printed.
+/// The exit code and the output of a simulator command.
 #[derive(Debug)]
 struct Report {
     code: i32,
@@ -93,8 +93,8 @@ impl Report {
         self
     }
 
-    /// The lines that this program has printed, each with its simulated time in seconds. A run that fails prints
-    /// everything twice.
+    /// Returns the lines that this program has printed, each with its simulated time in seconds. A run that fails
+    /// prints everything twice.
     fn printed(&self, program: &str) -> Vec<(f64, &str)> {
         let mark = format!("s  INFO programs: {program} ");
         let lines = self.text.lines().filter_map(|line| line.split_once(&mark));

@@ -46,8 +46,8 @@ fn count_messages(mut bytes: &[u8]) -> usize {
     count
 }
 
-/// Rust clients end each request with a separate frame, which comes after the frames of the other calls. A member may
-/// refuse some of this many puts, but it must answer each one and keep the connection.
+/// Rust clients end each request with a separate frame, which comes after the frames of the other calls. With so many
+/// concurrent puts, a member may refuse some, but it must answer each one and keep the connection.
 #[test]
 fn a_client_may_make_many_calls_at_once() {
     let cluster = Cluster::start(1);
@@ -71,8 +71,8 @@ fn a_client_may_cancel_many_calls_at_once() {
     client.receive_ends(1).unwrap();
 }
 
-/// A member answers some calls before it has received the whole request. The late frames must not count as errors of
-/// the connection, because a connection may last for months.
+/// A member answers some calls before it has received the whole request. The request's remaining frames must not count
+/// as protocol errors, because such errors would add up on a connection that lasts for months.
 #[test]
 fn a_client_may_send_requests_that_are_answered_already() {
     let cluster = Cluster::start(1);

@@ -18,7 +18,7 @@ use std::{
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The clients that a member with 1,024 files must serve at the same time.
+/// The number of clients that a member must serve at the same time when it is limited to 1,024 open files.
 const CLIENTS: usize = 700;
 /// The number of additional clients. Together with `CLIENTS`, they exceed the member's limit on open files.
 const MORE_CLIENTS: usize = 400;
@@ -89,7 +89,7 @@ fn assert_that_a_full_member_works(mut cluster: Cluster) {
     let metrics = free_port();
     limit_files(cluster.member(0), dir.path());
     cluster.member(0).set("listen-metrics-urls", &format!("http://{metrics}"));
-    // This is the default with 128 cores. Each thread needs files, too.
+    // 64 threads are the default on a machine with 128 cores. Each thread needs file descriptors, too.
     cluster.member(0).set("connection-threads", "64");
     cluster.member(0).set("snapshot-count", "100");
     cluster.start_all();

@@ -1,4 +1,4 @@
-//! What a member has accepted under a limit on its memory, it can load under that limit.
+//! A member that has accepted data under a memory limit must be able to load that data again under the same limit.
 use detcd_node::proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
 };
@@ -24,7 +24,7 @@ use std::{
 const KEYS: usize = 15_000;
 const VALUE_BYTES: usize = 10_000;
 const PUTS_PER_TXN: usize = 50;
-/// What a start or a transfer may need, relative to the running member.
+/// The most memory that a start or a transfer may need, as a multiple of what the running member needs.
 const RATIO_MAX: f64 = 1.15;
 
 /// Starts a cluster whose first member leads. Its `--snapshot-count` is so high that the number of log entries causes
@@ -61,7 +61,7 @@ fn write(member: &Member, keys: usize, compacts: bool) -> Result<(), tonic::Stat
     })
 }
 
-/// The revision and the hash of its data.
+/// Returns the member's revision and the hash of its data.
 fn data(member: &Member) -> (i64, u32) {
     member.catch_up();
     let hashed = runtime().block_on(async { maintenance_of(member).await.hash_kv(HashKvRequest::default()).await });
@@ -69,7 +69,7 @@ fn data(member: &Member) -> (i64, u32) {
     (hashed.header.expect("a header").revision, hashed.hash)
 }
 
-/// A field of `/proc/PID/status`, in KiB.
+/// Returns a field of `/proc/PID/status`, in KiB.
 fn status(member: &mut Member, field: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{}/status", member.process_id())).expect("it runs");
     let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).expect("the field exists");
@@ -151,8 +151,8 @@ fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
     [peaks, source].into_iter().for_each(Peaks::check);
 }
 
-/// A script that starts the daemon in a namespace in which it finds a control group with this limit. The group consists
-/// of files in `dir`, so the kernel enforces nothing.
+/// Returns a script that starts the daemon in a namespace in which it finds a control group with this limit. The group
+/// consists of files in `dir`, so the kernel enforces nothing.
 fn with_limit(dir: &Path, bytes: usize) -> PathBuf {
     let place = dir.display();
     let mount = |name| format!("mount --bind {place}/{name} /proc/$$/{name}");

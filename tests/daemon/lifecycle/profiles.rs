@@ -1,4 +1,4 @@
-//! A profile of the processor never stops the member.
+//! Taking a CPU profile never stops the member.
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::detcd,

@@ -156,7 +156,7 @@ fn http_responses_equal_etcds() {
     assert!(different.is_empty(), "request, (etcd's response, detcd's response): {different:#?}");
 }
 
-/// The parts of a response that must equal etcd's: status, the headers that clients use, and the body.
+/// Returns the parts of a response that must equal etcd's: status, the headers that clients use, and the body.
 fn compared_parts(response: Response) -> (u16, Vec<Option<String>>, String) {
     let header = |name: &str| response.headers.get(name).cloned();
     let body = match serde_json::from_str::<BTreeMap<String, String>>(&response.body) {

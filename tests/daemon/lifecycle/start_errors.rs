@@ -32,7 +32,7 @@ struct Start {
 }
 
 impl Start {
-    /// A first start, without a data directory.
+    /// Prepares a first start, for which no data directory exists yet.
     fn fresh() -> Start {
         let dir = files::temp_dir();
         let data_dir = dir.path().join("m0.data");
@@ -129,7 +129,7 @@ fn a_member_finds_itself_by_its_address() {
     cluster.start_all();
 }
 
-/// A start with TLS, with valid arguments.
+/// Prepares a start with valid arguments for TLS.
 fn with_tls(certificates: &Certificates) -> Start {
     let mut start = Start::at(certificates.ca.with_file_name("m0.data"));
     start.addresses = Addresses::reserve_tls(1);

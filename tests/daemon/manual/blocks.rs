@@ -10,13 +10,13 @@ use std::{
 /// The commands of one section.
 #[derive(Debug)]
 pub struct Task {
-    /// The heading, as a name in bash.
+    /// The section's heading, converted to a name that bash accepts.
     pub name: String,
     pub block: String,
 }
 
 impl Task {
-    /// A line of bash that runs the commands in the calling shell, and saves their output in `home`.
+    /// Returns a line of bash that runs the commands in the calling shell, and saves their output in `home`.
     pub fn step(&self, home: &Path) -> String {
         format!("{{ {} }} >'{}' 2>&1 </dev/null\n", self.block, self.output(home).display())
     }

@@ -31,13 +31,15 @@ use tokio::runtime::Runtime;
 
 const ROUNDS_DEFAULT: usize = 3;
 const MEMBERS: usize = 3;
-/// The filler data exceeds the part of the log that a leader keeps in memory, so that a new member needs a snapshot.
+/// The number of filler values. Together they exceed the part of the log that a leader keeps in memory, so that a new
+/// member needs a snapshot.
 const BALLAST_COUNT: usize = 12;
 const BALLAST_BYTES: usize = 1 << 20;
 /// The minimum time after which a server fails a request whose proposal was lost.
 const LOST_REQUEST_TIME: Duration = Duration::from_secs(5);
-/// How long a round waits after the latest start before it removes a running member. The cluster accepts such a removal
-/// only after all members were connected for 5 s, and a kill during a refused removal would test nothing.
+/// The time that a round waits after the latest start of a member before it removes a running member. The cluster
+/// accepts such a removal only after all members were connected for 5 s, and a kill during a refused removal would test
+/// nothing.
 const CONNECTED_TIME: Duration = Duration::from_millis(5_500);
 /// The time within which a removed member must exit. It keeps running until it knows that another member has stored the
 /// removal.

@@ -4,7 +4,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use std::{fs, path::Path, time::Duration};
 
 const BOUND: Duration = Duration::from_secs(180);
-/// What each script begins with.
+/// The shell code that every script of these tests begins with.
 const BEGINNING: &str = r#"
     PATH=$TOOLS:$PATH
     ip link set lo up
@@ -103,7 +103,7 @@ fn records_come_by_priority_also_if_they_do_not_fit_into_a_datagram() {
     assert!(printed.contains("lookup _etcd-client._tcp.other.test: no such host"), "{printed}");
 }
 
-/// This matters because the name servers may store their records in this very cluster.
+/// A member must start without DNS, because the name servers may store their records in this very cluster.
 #[test]
 #[cfg_attr(any(no_network, no_python), ignore = "needs network namespaces and Python")]
 fn a_member_with_data_does_not_wait_for_name_servers_that_are_down() {

@@ -34,7 +34,7 @@ pub fn rows_of(port: &'static str) -> impl Iterator<Item = Row> {
     rows().into_iter().filter(move |row| row.port == port)
 }
 
-/// All methods of `node/proto`, such as `etcdserverpb.KV/Range`.
+/// Returns all methods of `node/proto`, such as `etcdserverpb.KV/Range`.
 pub fn methods() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/proto");
     let files = [root.join("etcd"), root].into_iter().flat_map(|dir| fs::read_dir(dir).expect("a directory"));

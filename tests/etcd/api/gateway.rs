@@ -96,7 +96,7 @@ fn masked(value: Value) -> Value {
     }
 }
 
-/// The status and the JSON values of each answer.
+/// Returns the status and the JSON values of each answer.
 fn answers(cluster: &Cluster) -> Vec<String> {
     let site = cluster.members[0].site();
     let answers = REQUESTS.iter().map(|(path, body)| {

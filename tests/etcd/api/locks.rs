@@ -25,7 +25,7 @@ use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
-/// How long the test waits to confirm that a client is still blocked on a lock or an election.
+/// The time that the test waits to confirm that a client is still blocked on a lock or an election.
 const WAITING: Duration = Duration::from_millis(300);
 
 fn start(reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluster, words: &str) -> Background {
@@ -187,7 +187,7 @@ async fn locks(clients: &Clients) -> Vec<String> {
     told.push(clients.unlock("door/b").await);
     told.push(third.await.expect("no panic"));
     told.push(clients.lock("door", 0xa).await);
-    // A client that gives up must not keep its place.
+    // A client that stops waiting for the lock must lose its place in the queue.
     let impatient = next(0xb);
     clients.await_key("door/b", true).await;
     sleep(WAITING).await;
@@ -209,7 +209,8 @@ async fn elections(clients: &Clients) -> Vec<String> {
     sleep(WAITING).await;
     told.extend([clients.campaign(0xa, "ann").await, clients.leader().await]);
     let mut answers = observer.await.expect("no panic").expect("a stream").into_inner();
-    // Each value is awaited, because an observer may miss a leader's first value if the next one follows quickly.
+    // Wait for the observer to see each value before the next change, because it may miss a leader's first value if the
+    // next one follows quickly.
     let mut observed = async || {
         let answer = timeout(wait::BOUND, answers.message()).await.expect("the observer is told");
         show(&answer.expect("no error").expect("the stream goes on").kv.expect("a leader"))

@@ -106,8 +106,8 @@ fn run_on_both(
     let plain = |outcomes: &[Outcome]| -> Vec<_> {
         outcomes.iter().map(|outcome| Outcome { output: without_remarks(&outcome.output), ..outcome.clone() }).collect()
     };
-    // Our client runs against etcd only with one member. That shows that it understands etcd, and three etcd members
-    // are slow to start.
+    // Our client runs against etcd only if the setup has one member. That is enough to show that it understands etcd,
+    // and three etcd members are slow to start.
     let kinds = if setup.members == 1 { &[Kind::Etcd36, Kind::Detcd][..] } else { &[Kind::Detcd] };
     for kind in kinds.iter().filter(|_| ctl == Ctl::Ours) {
         let differences = script::differences(&plain(&etcd), &plain(&run(*kind, ctl)));

@@ -22,14 +22,14 @@ use crate::etcd::random::differential;
 
 /// The remaining TTL in the lease checkpoint, in seconds.
 const CHECKPOINTED: i64 = 1_000;
-/// How much the lease's remaining TTL may differ from the checkpoint, in seconds.
+/// The largest allowed difference between the lease's remaining TTL and its checkpointed TTL, in seconds.
 const TTL_SLACK: u64 = 60;
 
 fn put(key: &'static str, lease: i64) -> PutRequest {
     PutRequest { key: key.into(), value: key.into(), lease, ..PutRequest::default() }
 }
 
-/// The requests of the log, in order. The revisions are those of [`formats::state_machine`].
+/// Returns the requests of the log, in order. The revisions are those of [`formats::state_machine`].
 fn requests(member: u64) -> Vec<InternalRaftRequest> {
     let lease = formats::LEASE.0;
     let request = InternalRaftRequest::default;

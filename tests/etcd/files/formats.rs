@@ -50,7 +50,7 @@ pub const LEASE: LeaseId = LeaseId(0x7000_0000_0000_0001);
 const NEGATIVE_LEASE: LeaseId = LeaseId(-5);
 const TERM: Term = Term(3);
 
-/// A state machine with data of every kind. Its only member is the one at `addresses`.
+/// Returns a state machine with data of every kind. Its only member is the one at `addresses`.
 pub fn state_machine(addresses: &Addresses, cluster_version: &str) -> StateMachine {
     let address = &addresses.members[0];
     let member = Member::initial(&address.name, vec![format!("http://{}", address.peer)], TOKEN);
@@ -131,7 +131,7 @@ pub fn read(file: Bytes) -> (StateMachine, Status, Totals) {
     (builder.finish().expect("a valid backend"), status.finish(), totals)
 }
 
-/// The expected output of `etcdutl snapshot status` for a backend.
+/// Returns the expected output of `etcdutl snapshot status` for a backend.
 fn expected_status(file: Bytes) -> Value {
     let (_, Status { hash, revision, live_keys, storage_version, .. }, totals) = read(file);
     json!({

@@ -105,7 +105,7 @@ fn grow(cluster: &mut Cluster, binary: &Path, addresses: &[Address], learners_ma
     }
 }
 
-/// One member of etcd 3.6 with this `--max-learners`.
+/// Creates a cluster of one etcd 3.6 member with this `--max-learners`.
 fn etcd_alone(addresses: &Addresses, learners_max: &str) -> Cluster {
     let first = Addresses { members: addresses.members[..1].to_vec() };
     let mut cluster = Cluster::prepare(&ReferenceEtcd::find().etcd(), &first);

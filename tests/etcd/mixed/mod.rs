@@ -34,7 +34,7 @@ use tokio::runtime::Runtime;
 const MEMBERS: usize = 3;
 /// The pause of each client after a write.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A number of bytes that exceeds how much of its log a detcd leader keeps for a store of this size.
+/// A number of bytes that is larger than the log that a detcd leader keeps for a store of this test's size.
 const LOG_TAIL_BYTES: usize = 3 << 20;
 /// After two election timeouts, a detcd leader no longer keeps entries for a follower that does not respond.
 const FOLLOWER_FORGOTTEN: Duration = Duration::from_millis(2_500);

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// What the relay does with a connection whose first request is for a given path.
+/// An action that the relay applies to connections whose first request is for a given path.
 #[derive(Clone)]
 pub enum Rule {
     Refuse,

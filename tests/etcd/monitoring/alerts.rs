@@ -18,7 +18,7 @@ use std::{collections::BTreeSet, fmt::Write, process::Command, thread::sleep, ti
 const SCRAPE_SECONDS: u64 = 30;
 const QUOTA_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200 << 10;
-/// How long each `fdatasync` takes on the slow disk.
+/// The duration of each `fdatasync` on the slow disk.
 const SLOW_SYNC_MS: u64 = 1_200;
 /// The round-trip time from which the alerts consider a member slow.
 const SLOW_ANSWER_SECONDS: f64 = 0.15;

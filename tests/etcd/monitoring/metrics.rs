@@ -103,8 +103,8 @@ fn every_series_of_etcd_is_there_from_the_same_moment_on() {
     }
 }
 
-/// The series in the first member's `/metrics`, as names with labels. The value is included only for metrics that
-/// describe a state, such as alarms.
+/// Returns the series in the first member's `/metrics`, as names with labels. The value is included only for metrics
+/// that describe a state, such as alarms.
 fn series(cluster: &Cluster) -> BTreeSet<String> {
     const STATES: [&str; 3] =
         ["etcd_network_known_peers", "etcd_debugging_server_alarms", "etcd_server_feature_enabled"];
@@ -193,7 +193,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
 }
 
-/// The metrics of all members.
+/// Returns the metrics of all members.
 fn metrics(cluster: &Cluster) -> BTreeMap<String, Shape> {
     let mut metrics = BTreeMap::<_, Shape>::new();
     for member in &cluster.members {

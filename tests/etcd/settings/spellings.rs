@@ -3,8 +3,8 @@
 //! `{C}`, `{D}`, `{M}` and `{P}` stand for four addresses, `{N}` for the member's name, and `{HOME}` for its working
 //! directory.
 
-/// How the two servers react to a spelling. Where they differ, the variant holds the text that describes the difference
-/// in `docs/reference/compatibility.md`.
+/// The reaction of etcd and detcd to one spelling of a setting. Where they differ, the variant holds the text that
+/// describes the difference in `docs/reference/compatibility.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
     /// Both servers start, unless another setting prevents it.

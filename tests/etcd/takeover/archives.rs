@@ -30,7 +30,7 @@ pub fn lock_addresses() -> File {
     file
 }
 
-/// The addresses of the archive with this number.
+/// Returns the addresses of the archive with this number.
 pub fn addresses(number: u8, members: u8) -> Addresses {
     let address = |member: u8| {
         let port = |port: u16| SocketAddr::from(([127, 77, number, member + 1], port));

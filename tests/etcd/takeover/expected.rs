@@ -20,7 +20,8 @@ use tonic::Status;
 
 /// A learner must have the latest writes within this time.
 const CATCH_UP_BOUND: Duration = Duration::from_secs(20);
-/// How long the test waits to confirm that a minority does not answer a read. An election takes one to two seconds.
+/// The time that the test waits to confirm that a minority does not answer a read. An election takes one to two
+/// seconds.
 const MINORITY_TIME: Duration = Duration::from_millis(2_500);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -161,7 +162,7 @@ impl Expected {
     }
 }
 
-/// All keys that begin with `k`.
+/// Returns all keys that begin with `k`.
 pub async fn keys(site: &Site, serializable: bool) -> Result<BTreeMap<String, String>, Status> {
     let request = RangeRequest { key: "k".into(), range_end: "l".into(), serializable, ..Default::default() };
     let response = kv(site).await?.range(request).await?.into_inner();

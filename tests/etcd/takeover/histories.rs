@@ -29,15 +29,15 @@ fn restored(etcd: &mut Original) {
     etcd.put(12);
 }
 
-/// One member lacks the last writes.
+/// Builds a history in which one member lacks the last writes.
 fn left_behind(etcd: &mut Original) {
     etcd.put(30);
     etcd.stop("m0");
     etcd.put(5);
 }
 
-/// Two members joined as learners and were promoted, and one is still a learner. The first member lacks the last
-/// writes.
+/// Builds a history in which two members joined as learners and were promoted, and one is still a learner. The first
+/// member lacks the last writes.
 fn promoted(etcd: &mut Original) {
     etcd.put(3);
     for name in ["m1", "m2"] {
@@ -50,7 +50,7 @@ fn promoted(etcd: &mut Original) {
     etcd.put(5);
 }
 
-/// The only member is one that joined as a learner.
+/// Builds a history in which the only remaining member is one that joined as a learner.
 fn only_promoted_left(etcd: &mut Original) {
     etcd.put(3);
     etcd.join_as_learner("m1");
@@ -60,7 +60,7 @@ fn only_promoted_left(etcd: &mut Original) {
     etcd.put(5);
 }
 
-/// Two of three members were lost. The third continued alone, and another one joined it.
+/// Builds a history in which two of three members were lost. The third continued alone, and another one joined it.
 fn forced(etcd: &mut Original) {
     etcd.put(6);
     etcd.force_new_cluster("m1");
@@ -70,7 +70,8 @@ fn forced(etcd: &mut Original) {
     etcd.put(5);
 }
 
-/// One member was replaced. While another one was down, the third one got a new address.
+/// Builds a history in which one member was replaced. Then, while a second member was down, the third one got a new
+/// address.
 fn replaced_and_moved(etcd: &mut Original) {
     etcd.put(3);
     etcd.remove("m2");

@@ -31,7 +31,7 @@ pub struct Original {
     running: Vec<String>,
 }
 
-/// How the members of a cluster run.
+/// The settings with which the etcd members run and are stopped.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     /// The number of entries between two snapshots. etcd's default is so large that the log is never truncated.
@@ -130,7 +130,7 @@ impl Original {
         let url = member.address.peer_url();
         let updated = runtime().block_on(update(&self.sites(), id, &url));
         updated.unwrap_or_else(|status| panic!("{name} cannot be moved: {status}"));
-        // After a linearizable read, a member knows the new URL.
+        // Make a linearizable read at each member, which ensures that the member knows the new URL.
         for site in self.sites() {
             runtime().block_on(until_done(&[site], async |site| keys(site, false).await)).expect("it serves");
         }
@@ -168,7 +168,7 @@ impl Original {
         };
         let member = self.cluster.named(name);
         let backup = member.data_dir.with_extension("backup").display().to_string();
-        // After a linearizable read, this member has all writes.
+        // Make a linearizable read, which ensures that this member has all writes before the backup.
         runtime().block_on(until_done(&[member.site()], async |site| keys(site, false).await)).expect("it serves");
         etcdctl(&["snapshot", "save", &backup, &format!("--endpoints={}", member.address.client)]);
         self.cluster.members.iter_mut().for_each(|member| _ = member.stop_with(self.settings.signal));

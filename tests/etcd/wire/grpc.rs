@@ -1,4 +1,4 @@
-//! gRPC: hyper's client passes on headers and trailers as they are.
+//! Compares gRPC responses. It uses hyper's client, which passes on headers and trailers unchanged.
 use super::{Difference, Transcript, assert_same, compare};
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{

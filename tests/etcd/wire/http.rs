@@ -60,7 +60,8 @@ impl Talk<'_> {
     }
 }
 
-/// The lines of the transcript for a body: one for each chunk, if it is chunked, and then one with the whole text.
+/// Returns the lines of the transcript for a body: one for each chunk, if it is chunked, and then one with the whole
+/// text.
 fn body_lines(head: &str, body: &str) -> Vec<String> {
     // etcd's gateway and its server race to notice the deadline.
     let text = |text: &str| {

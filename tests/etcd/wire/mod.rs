@@ -1,4 +1,5 @@
-//! Headers, trailers, chunks and frames as they arrive. Libraries hide their form, but some clients depend on it.
+//! Compares the raw headers, trailers, chunks and frames that etcd and detcd send. Libraries hide these details, but
+//! some clients depend on them.
 mod grpc;
 mod http;
 mod websockets;
@@ -8,7 +9,7 @@ use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http::S
 /// The name of each case, and a line for each thing that arrived.
 type Transcript = Vec<(String, Vec<String>)>;
 
-/// What differs on purpose. docs/reference/compatibility.md has the same list.
+/// A deliberate difference between detcd's responses and etcd's. docs/reference/compatibility.md has the same list.
 struct Difference {
     /// The difference applies to the cases whose names begin with this text.
     cases: &'static str,
@@ -56,7 +57,7 @@ fn assert_same([etcd, detcd]: [Transcript; 2], differences: &[Difference]) {
     assert!(wrong.is_empty() && unseen.is_empty(), "{wrong}\nlisted, but there is no such difference: {unseen:#?}");
 }
 
-/// The status line and the headers of an answer in HTTP/1. The order of different headers has no meaning.
+/// Returns the status line and the headers of an answer in HTTP/1. The order of different headers has no meaning.
 fn head_lines(head: &str) -> Vec<String> {
     let line = |line: &str| match line.split_once(": ") {
         Some((name, _)) if name.eq_ignore_ascii_case("date") => format!("{name}: now"),

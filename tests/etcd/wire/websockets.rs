@@ -59,7 +59,7 @@ impl Socket {
         self.stream.get_mut().write_all(&frame).expect("the connection lasts");
     }
 
-    /// Returns false at the end of the connection.
+    /// Reads one frame and adds it to the transcript. Returns false at the end of the connection.
     fn receive(&mut self) -> bool {
         let mut head = [0; 2];
         if self.stream.read(&mut head[..1]).expect("a frame or the end") == 0 {

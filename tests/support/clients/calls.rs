@@ -54,7 +54,7 @@ pub async fn member_id(member: &Member) -> u64 {
     status.header.expect("a header").member_id
 }
 
-/// A client of the member that leads.
+/// Returns a client of the member that leads.
 async fn leader(cluster: &Cluster) -> MaintenanceClient<Channel> {
     let sites: Vec<_> = cluster.members.iter().map(Member::site).collect();
     let found = until_done(&sites, async |site| {

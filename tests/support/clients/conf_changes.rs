@@ -19,7 +19,7 @@ const CONF_CHANGE_BOUND: Duration = Duration::from_secs(60);
 /// The timeout of a single request within a conf change.
 const CALL_BOUND: Duration = Duration::from_secs(10);
 
-/// The environment variables that `etcdctl member add` prints for a new member.
+/// Returns the environment variables that `etcdctl member add` prints for a new member.
 pub fn joining_variables(address: &Address, members: &[Member]) -> Vec<(String, String)> {
     let pair = |member: &Member| {
         let name = if member.peer_ur_ls.contains(&address.peer_url()) { &address.name } else { &member.name };
@@ -87,7 +87,8 @@ pub async fn add(sites: &[Site], url: &str, is_learner: bool) -> Result<Vec<Memb
 /// counts as a success, because an earlier request with an unknown outcome may have promoted it.
 pub async fn promote(sites: &[Site], id: u64) -> Result<(), Status> {
     let once = async |site: &Site| match cluster(site).await?.member_promote(MemberPromoteRequest { id }).await {
-        // The error for a learner that has not caught up begins with the same words.
+        // Match the end of the message, because the error for a learner that has not caught up begins with the same
+        // words.
         Err(status) if !status.message().ends_with("can only promote a learner member") => Err(status),
         _ => Ok(()),
     };

@@ -53,7 +53,7 @@ impl Choices {
     }
 }
 
-/// The number of rounds, from an environment variable or the default.
+/// Returns the number of rounds, from an environment variable or the default.
 pub fn rounds(variable: &str, default: usize) -> usize {
     env::var(variable).map_or(default, |rounds| rounds.parse().unwrap_or_else(|_| panic!("{variable} is a number")))
 }
@@ -65,7 +65,7 @@ pub struct Load {
     ledger: Mutex<Ledger>,
     /// The first acknowledgement that contradicts an earlier one.
     wrong_acknowledgement: Mutex<Option<String>>,
-    /// See [`Load::final_errors`].
+    /// The errors that members have returned and after which a client would not retry. See [`Load::final_errors`].
     final_errors: Mutex<BTreeSet<String>>,
     /// Each write holds this lock for reading. A check holds it for writing, so that no write runs during the check.
     writes: RwLock<()>,
@@ -155,7 +155,7 @@ impl Load {
         self.ledger.lock().expect("no client panicked").acknowledged_count()
     }
 
-    /// The errors that members have returned and after which a client would not retry.
+    /// Returns the errors that members have returned and after which a client would not retry.
     pub fn final_errors(&self) -> BTreeSet<String> {
         self.final_errors.lock().expect("no client panicked").clone()
     }
@@ -193,8 +193,8 @@ impl Load {
     }
 }
 
-/// Whether the error is transient. That is the case if the connection has ended, and for the errors that etcd passes on
-/// from its Raft library during a leader transfer or a stop: "raft proposal dropped" and "raft: stopped".
+/// Returns whether the error is transient. That is the case if the connection has ended, and for the errors that etcd
+/// passes on from its Raft library during a leader transfer or a stop: "raft proposal dropped" and "raft: stopped".
 fn is_passing(status: &Status) -> bool {
     status.source().is_some() || ["Service was not ready", "raft"].iter().any(|text| status.message().starts_with(text))
 }

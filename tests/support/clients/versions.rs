@@ -8,7 +8,7 @@ use std::{path::Path, process::Command};
 /// The highest cluster version that detcd serves.
 pub const DETCD: MinorVersion = MinorVersion { major: 3, minor: 6 };
 
-/// The version that a binary of etcd prints.
+/// Returns the version that a binary of etcd prints.
 pub fn of_binary(etcd: &Path) -> MinorVersion {
     let mut command = Command::new(etcd);
     command.arg("--version");
@@ -18,7 +18,7 @@ pub fn of_binary(etcd: &Path) -> MinorVersion {
     version.unwrap_or_else(|| panic!("{} prints no version: {output}", etcd.display()))
 }
 
-/// The version of the cluster, as a member reports it.
+/// Returns the version of the cluster, as a member reports it.
 fn of_cluster(member: &Member) -> Option<MinorVersion> {
     let body = http::get(member.site(), "/version").ok()?.body;
     let versions: serde_json::Value = serde_json::from_str(&body).expect("JSON");

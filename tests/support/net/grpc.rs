@@ -47,7 +47,7 @@ impl Channel {
     }
 }
 
-/// The scheme and authority that a generated client puts into its requests.
+/// Returns the scheme and authority that a generated client puts into its requests.
 pub fn origin(site: impl Into<Site>) -> Uri {
     let Site { address, tls } = site.into();
     let scheme = if tls.is_some() { "https" } else { "http" };

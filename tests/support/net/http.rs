@@ -96,7 +96,7 @@ fn parse(bytes: &[u8]) -> Option<Response> {
     Some(Response { status, headers, body })
 }
 
-/// The chunks of a body with `Transfer-Encoding: chunked`.
+/// Returns the chunks of a body with `Transfer-Encoding: chunked`.
 pub fn chunks(mut rest: &str) -> Option<Vec<&str>> {
     let mut chunks = Vec::new();
     loop {
@@ -110,7 +110,7 @@ pub fn chunks(mut rest: &str) -> Option<Vec<&str>> {
     }
 }
 
-/// The value of a metric in `/metrics`, summed over its labels.
+/// Returns the value of a metric in `/metrics`, summed over its labels.
 pub fn metric(site: impl Into<Site>, name: &str) -> Option<f64> {
     let text = get(site, "/metrics").ok()?.body;
     let samples = text.lines().filter_map(|line| {

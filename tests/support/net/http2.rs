@@ -45,7 +45,7 @@ pub fn call(stream: u32, path: &str) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, &headers)
 }
 
-/// A message of a gRPC call, in a frame of its own.
+/// Returns a message of a gRPC call, in a frame of its own.
 pub fn message(stream: u32, message: &impl prost::Message) -> Vec<u8> {
     let message = message.encode_to_vec();
     frame(DATA, 0, stream, &[&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat())
@@ -80,7 +80,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The next frame. Fails if the server ends the connection.
+    /// Returns the next frame. Fails if the server ends the connection.
     pub fn receive(&mut self) -> io::Result<Frame> {
         let mut head = [0; HEAD_BYTES];
         self.received.read_exact(&mut head)?;

@@ -68,7 +68,7 @@ const STATUS_35: &str =
 const STATUS_36: &str = "ENDPOINT|ID|VERSION|STORAGE VERSION|DB SIZE|IN USE|PERCENTAGE NOT IN USE|QUOTA|IS LEADER|\
      IS LEARNER|RAFT TERM|RAFT INDEX|RAFT APPLIED INDEX|ERRORS|DOWNGRADE TARGET VERSION|DOWNGRADE ENABLED";
 
-/// The output of `etcdctl args`, masked so that it can be compared.
+/// Returns the output of `etcdctl args`, masked so that it can be compared.
 pub fn mask(args: &[String], output: &Output) -> Output {
     let format = format_of(args);
     let words: Vec<_> = args.iter().map(String::as_str).filter(|word| !word.starts_with('-')).take(2).collect();

@@ -73,7 +73,7 @@ pub struct Outcome {
     pub text: String,
     pub args: Vec<String>,
     pub output: Output,
-    /// The number of lines that the script expects of a watcher.
+    /// The number of lines that the script expects a watcher to print.
     pub lines: Option<usize>,
 }
 
@@ -203,7 +203,8 @@ pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluste
     outcomes
 }
 
-/// Whether etcd answers this command without a linearizable read, so that the output may lack acknowledged writes.
+/// Returns whether etcd answers this command without a linearizable read, so that the output may lack acknowledged
+/// writes.
 pub fn shows_local_state(args: &[String]) -> bool {
     let words: Vec<_> = args.iter().map(String::as_str).collect();
     match words[..] {
@@ -246,13 +247,13 @@ pub fn await_storage_version(member: &Member) {
     wait::until("the storage has the cluster's version", || updated() == Some(true));
 }
 
-/// Whether all members together have exactly `count` watches.
+/// Returns whether all members together have exactly `count` watches.
 fn has_watches(cluster: &Cluster, count: usize) -> bool {
     let counts = cluster.members.iter().map(|member| http::metric(member.site(), WATCHERS_METRIC));
     counts.sum::<Option<f64>>() == Some(count as f64)
 }
 
-/// A report of each step in which etcd's output (`expected`) and detcd's (`got`) differ.
+/// Returns a report of each step in which etcd's output (`expected`) and detcd's (`got`) differ.
 pub fn differences(expected: &[Outcome], got: &[Outcome]) -> Vec<String> {
     assert_eq!(expected.len(), got.len(), "both ran the same script");
     let pairs = expected.iter().zip(got);

@@ -1,7 +1,7 @@
 //! The possible outcomes of a system call.
 use crate::{Error, Exit};
 
-/// What the system call returns, or why it does not return.
+/// The result of a system call: its return value, or the reason why it does not return one.
 pub type Answer<T = i64> = Result<T, Halt>;
 
 pub enum Halt {
@@ -18,7 +18,7 @@ pub type Ending = Result<Exit, Error>;
 #[derive(Debug, Clone, Copy)]
 pub struct Wait {
     pub on: WaitOn,
-    /// When the wait ends at the latest, on the monotonic clock.
+    /// The deadline of the wait, on the monotonic clock.
     pub deadline_ns: Option<u64>,
     /// Whether the call is restarted after a signal handler with `SA_RESTART` (see `signal(7)`).
     pub restarts: bool,
@@ -46,5 +46,5 @@ pub fn not_simulated<T>(call: impl Into<String>, advice: &'static str) -> Answer
     Err(Halt::End(Err(Error::NotSimulated { call: call.into(), advice })))
 }
 
-/// The default advice, for calls that have no better one.
+/// The default advice in the error about a system call that is not simulated.
 pub const TURN_OFF: &str = "Turn off the part of the program that makes this call";

@@ -114,7 +114,7 @@ fn isolate() -> io::Result<()> {
     }
 }
 
-/// Gives our clock and random bytes to a program that is stopped at its first instruction.
+/// Installs the simulator's clock (a vDSO) and its random bytes in a program that is stopped at its first instruction.
 pub fn prepare_program(tracee: &mut Tracee, random: &[u8; 16]) -> Result<(), Error> {
     /// The code segment of 64-bit programs.
     const CODE_64: u64 = 0x33;

@@ -2,7 +2,8 @@
 //!
 //! 1. `ptrace` stops and resumes the real threads. `vdso` is the clock that a guest reads without a call. `launch`
 //!    starts the process.
-//! 2. `answer` is what becomes of a call. `files` has the simulated descriptors, `signals` the handlers.
+//! 2. `answer` defines the outcomes of a system call. `files` has the simulated descriptors, and `signals` has the
+//!    signal handlers.
 //! 3. `process` is the state of a guest.
 //! 4. `calls` answers each system call.
 //! 5. `scheduler` chooses the thread that runs next.

@@ -17,7 +17,7 @@ use super::{
 use crate::{Command, Control, Error, Exit, Machine, Mounts};
 
 pub const SECOND_NS: u64 = 1_000_000_000;
-/// What the monotonic clock shows when a run begins. It is not 0, because programs use 0 to mean "never".
+/// The value of the monotonic clock when a run begins. It is not 0, because programs use 0 to mean "never".
 const UPTIME_NS: u64 = 1_000 * SECOND_NS;
 
 pub struct Process {
@@ -34,7 +34,7 @@ pub struct Process {
     pub signals: Signals,
     pub clock: Clock,
     random: Xoshiro256PlusPlus,
-    /// The digest of the call that is being answered.
+    /// A running hash of the bytes that the current system call has read from or written to the guest's memory.
     pub digest: u64,
 }
 
@@ -59,12 +59,12 @@ pub struct Thread {
 /// A system call at which a thread is stopped.
 pub struct Call {
     pub registers: Registers,
-    /// When the call was first answered. Timeouts count from then.
+    /// The time at which the simulator first handled the call. The call's timeout counts from this time.
     pub began_ns: Option<u64>,
     pub wait: Option<Wait>,
     /// Whether another thread has woken the call's futex.
     pub is_woken: bool,
-    /// How many bytes the call has read or written so far.
+    /// The number of bytes that the call has read or written so far.
     pub done: usize,
     /// The simulated file that the call uses, kept open while the call waits. See [`Process::file_of_call`].
     file: Option<Rc<File>>,
@@ -75,7 +75,7 @@ impl Call {
         Call { registers, began_ns: None, wait: None, is_woken: false, done: 0, file: None }
     }
 
-    /// Whether this call is the only thing that keeps its file open.
+    /// Returns whether this call is the only thing that keeps its file open.
     pub fn closes_file(&self) -> bool {
         self.file.as_ref().is_some_and(|file| Rc::strong_count(file) == 1)
     }
@@ -94,7 +94,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Follows the machine's clocks. Returns the machine's monotonic time.
+    /// Updates the guest's clock from the simulated machine's clocks. Returns the machine's monotonic time.
     pub fn follow(&mut self, machine: &dyn Machine) -> u64 {
         let clocks = machine.clocks();
         let monotonic_ns = UPTIME_NS + clocks.monotonic.as_nanos() as u64;
@@ -185,7 +185,7 @@ impl Process {
         number
     }
 
-    /// The id of a thread, as the guest sees it.
+    /// Returns the id of a thread, as the guest sees it.
     pub fn id_of(&self, thread: ThreadNumber) -> i32 {
         self.pid + thread.0 as i32
     }
@@ -198,8 +198,8 @@ impl Process {
         self.thread().call.as_mut().expect("the current thread is in a call")
     }
 
-    /// The simulated file to which the call's first argument refers, if there is one. A waiting call keeps the file,
-    /// even if another thread closes the descriptor.
+    /// Returns the simulated file to which the call's first argument refers, if there is one. A waiting call keeps the
+    /// file, even if another thread closes the descriptor.
     pub fn file_of_call(&mut self) -> Option<Rc<File>> {
         if self.call().wait.is_none() {
             let fd = self.call().registers.rdi as i32;
@@ -208,7 +208,7 @@ impl Process {
         self.call().file.clone()
     }
 
-    /// When the current call began, on the monotonic clock.
+    /// Returns the time at which the current system call began, on the monotonic clock.
     pub fn began_ns(&mut self) -> u64 {
         let now_ns = self.clock.now_ns;
         *self.call().began_ns.get_or_insert(now_ns)
@@ -224,7 +224,7 @@ impl Process {
         Err(Halt::Wait(Wait { on: WaitOn::Files(self.files.changes()), deadline_ns, restarts }))
     }
 
-    /// A random number less than `bound`.
+    /// Returns a random number less than `bound`.
     pub fn draw(&mut self, bound: usize) -> usize {
         (self.random.next_u64() % bound as u64) as usize
     }
@@ -250,7 +250,7 @@ impl Process {
         self.pass_on_as(number, args)
     }
 
-    /// What the kernel has just returned to the current thread.
+    /// Returns the result of the system call that the real kernel has just performed for the current thread.
     pub fn result_of_kernel(&mut self) -> Answer {
         let tid = self.thread().tid;
         match self.tracee.registers(tid).rax as i64 {
@@ -259,7 +259,8 @@ impl Process {
         }
     }
 
-    /// Adds bytes to the digest of the call.
+    /// Adds bytes to the digest of the current system call, which is a hash of the data that the call exchanges with
+    /// the guest.
     pub fn note(&mut self, bytes: &[u8]) {
         self.digest = xxh3_64_with_seed(bytes, self.digest);
     }

@@ -15,7 +15,7 @@ pub type Registers = libc::user_regs_struct;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tid(pub i32);
 
-/// Why a thread that was resumed has stopped again.
+/// The reason why a resumed thread has stopped again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// The thread is about to make a system call.
@@ -42,7 +42,7 @@ pub enum Until {
 pub struct Tracee {
     pid: i32,
     control: Control,
-    /// New threads whose first stop was seen before the call that created them.
+    /// New threads whose first ptrace stop was reported before the `clone` event of the thread that created them.
     born: BTreeSet<Tid>,
     is_gone: bool,
 }
@@ -105,8 +105,8 @@ impl Tracee {
         }
     }
 
-    /// Waits for the next status of any thread. Returns `None` once the process is gone. The end of its first thread is
-    /// reported last.
+    /// Waits for the next status of any thread. Returns `None` once the process is gone. The kernel reports the exit of
+    /// the process's first thread last.
     fn next_status(&mut self) -> Option<(Tid, c_int)> {
         while !self.is_gone {
             let mut status = 0;
@@ -132,7 +132,7 @@ impl Tracee {
         request(libc::PTRACE_SETREGS, thread, 0, ptr::from_ref(registers).expose_provenance());
     }
 
-    /// The signals that a thread blocks. Bit 0 is signal 1.
+    /// Returns the signals that a thread blocks. Bit 0 is signal 1.
     pub fn signal_mask(&self, thread: Tid) -> u64 {
         fetch(libc::PTRACE_GETSIGMASK, thread, size_of::<u64>())
     }
@@ -149,7 +149,7 @@ impl Tracee {
         unsafe { libc::syscall(libc::SYS_tgkill, self.pid, thread.0, signal) };
     }
 
-    /// Makes the signal that a thread is about to get appear to come from `pid`. This applies only to a signal that
+    /// Sets `pid` as the sender of the signal that a thread is about to receive. This applies only to a signal that
     /// [`Tracee::send_signal`] has sent.
     pub fn set_sender(&self, thread: Tid, pid: i32) {
         const CODE: usize = 2;
@@ -216,7 +216,7 @@ fn request(what: c_uint, thread: Tid, address: usize, data: usize) {
     unsafe { libc::syscall(libc::SYS_ptrace, u64::from(what), i64::from(thread.0), address, data) };
 }
 
-/// Makes a ptrace request that writes a `T`. The type must consist of integers.
+/// Makes a ptrace request that fills in a `T`, and returns that value. `T` must consist only of integers.
 fn fetch<T>(what: c_uint, thread: Tid, address: usize) -> T {
     // SAFETY: integers may be zero.
     let mut value: T = unsafe { mem::zeroed() };

@@ -122,8 +122,9 @@ impl Scheduler {
             if call.closes_file() {
                 process.files.changed();
             }
-            // To restart the call, step back to its `syscall` instruction. In both cases the call's number (`orig_rax`)
-            // is set to -1 below, which makes the kernel skip the call if it has not performed it yet.
+            // To restart the call, move the instruction pointer back to its `syscall` instruction. Whether or not the
+            // call restarts, its number (`orig_rax`) is set to -1 below, which makes the kernel skip the call if it has
+            // not performed it yet.
             let registers = match restarts {
                 true => Registers { rax: registers.orig_rax, rip: registers.rip - SYSCALL_BYTES, ..registers },
                 false => Registers { rax: result as u64, ..registers },

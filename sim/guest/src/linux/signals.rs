@@ -1,5 +1,5 @@
-//! What a process does with each signal. The kernel runs the handlers, but the simulator decides when. See
-//! `sigaction(2)`.
+//! Tracks the action that a process has set for each signal. The kernel runs the handlers, but the simulator decides
+//! when. See `sigaction(2)`.
 
 /// The highest signal number. The lowest is 1.
 pub const SIGNAL_MAX: i32 = 64;
@@ -23,7 +23,7 @@ pub struct Signals {
     pub pending: u64,
 }
 
-/// The bit that stands for this signal in a signal set.
+/// Returns the bit that stands for this signal in a signal set.
 pub fn bit(signal: i32) -> u64 {
     1 << (signal - 1)
 }

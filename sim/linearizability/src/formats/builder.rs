@@ -11,7 +11,7 @@ use crate::{
     time::Time,
 };
 
-/// How an operation ended for its client.
+/// The outcome of an operation, as its client saw it.
 pub enum Ending<O> {
     Answered(O),
     /// The operation certainly had no effect.
@@ -33,8 +33,8 @@ pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
     open: BTreeMap<String, usize>,
-    /// The call ids that have been used, each with the clients that have used it and so must not use it again. `None`
-    /// stands for all clients.
+    /// Maps each call id to the clients that have used it. A client must not use an id twice. `None` means that no
+    /// client may use the id again.
     used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
     last_position: u64,
 }
@@ -62,8 +62,9 @@ impl<O> HistoryBuilder<O> {
         Ok(())
     }
 
-    /// Adds a call, and fails if its id was used before. If the call has a time, only the same client's ids count,
-    /// because concatenated logs may each number their calls from 1. Without times, nothing would order such logs.
+    /// Adds a call, and fails if its id was used before. If the call has a timestamp, different clients may use the
+    /// same id, because concatenated logs may each number their calls from 1. Without timestamps ids must be unique,
+    /// since there would be no way to order the calls of concatenated logs.
     pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         let scope = place.time.is_some().then(|| self.client(client));
         let users = self.used_ids.entry(id.to_owned()).or_default();
@@ -77,7 +78,7 @@ impl<O> HistoryBuilder<O> {
         self.call(place, id, client, op)
     }
 
-    /// Ends the open call with this id. `ending` gets the operation as it was called, and says how it has ended.
+    /// Ends the open call with this id. The closure `ending` receives the called operation and returns its outcome.
     pub fn end(
         &mut self,
         place: Place,

@@ -59,7 +59,7 @@ enum Token {
     OpenText,
 }
 
-/// The first token of a text that does not begin with blanks, and its length in bytes.
+/// Returns the first token of a text that does not begin with blanks, and its length in bytes.
 fn token(text: &str) -> (Token, usize) {
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
@@ -79,7 +79,7 @@ fn token(text: &str) -> (Token, usize) {
     }
 }
 
-/// The length of the blanks and comments at the beginning. A comma is a blank.
+/// Returns the length of the blanks and comments at the beginning. A comma is a blank.
 fn blank_len(text: &str) -> usize {
     let is_blank = |char: char| char == ',' || char.is_whitespace();
     let mut rest = text.trim_start_matches(is_blank);
@@ -95,7 +95,7 @@ fn atom_len(text: &str) -> usize {
     text.find(ends).unwrap_or(text.len())
 }
 
-/// The length of a string with its quotation marks; `None` if it does not end.
+/// Returns the length of a string with its quotation marks; `None` if it does not end.
 pub fn text_len(text: &str) -> Option<usize> {
     let mut escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
@@ -106,7 +106,7 @@ pub fn text_len(text: &str) -> Option<usize> {
     end.map(|end| end + 2)
 }
 
-/// The length of the first form. For a discarded form, this includes its `#_`.
+/// Returns the length of the first form. For a discarded form, this includes its `#_`.
 fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     let (mut at, mut closers) = (0, Vec::new());
     let mut missing_forms = usize::from(!from.text.starts_with("#_"));
@@ -143,7 +143,7 @@ fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     }
 }
 
-/// Whether the first form is a map, or a vector or list that begins with one.
+/// Returns whether the first form is a map, or a vector or list that begins with one.
 pub fn begins_with_map(mut text: &str) -> bool {
     loop {
         text = &text[blank_len(text)..];
@@ -156,7 +156,7 @@ pub fn begins_with_map(mut text: &str) -> bool {
     }
 }
 
-/// The form without its tags: `{:process 0}` for `#jepsen.history.Op{:process 0}`.
+/// Returns the form without its tags: `{:process 0}` for `#jepsen.history.Op{:process 0}`.
 fn untagged(mut form: Excerpt) -> Excerpt {
     while let (Token::Tag, len) = token(form.text) {
         form = form.after(len);
@@ -165,26 +165,26 @@ fn untagged(mut form: Excerpt) -> Excerpt {
     form
 }
 
-/// What is between the brackets of this form, if it begins with `open`.
+/// Returns the forms between the brackets of `form`, or `None` if `form` does not begin with the bracket `open`.
 fn inside<'a>(form: Excerpt<'a>, open: &str) -> Option<Forms<'a>> {
     let text = form.text.strip_prefix(open)?;
     Some(Forms::new(Excerpt { text: &text[..text.len() - 1], ..form }))
 }
 
-/// The elements of a vector or list.
+/// Returns the elements of a vector or list.
 pub fn elements(form: Excerpt) -> Option<Forms> {
     let form = untagged(form);
     inside(form, "[").or_else(|| inside(form, "("))
 }
 
-/// The two elements of a pair such as `[1 2]`.
+/// Returns the two elements of a pair such as `[1 2]`.
 pub fn pair(form: Excerpt) -> Option<[Excerpt; 2]> {
     let mut elements = elements(form)?;
     let pair = [elements.next()?.ok()?, elements.next()?.ok()?];
     elements.next().is_none().then_some(pair)
 }
 
-/// The keys and values of a map.
+/// Returns the keys and values of a map.
 pub fn fields(form: Excerpt) -> Option<Result<Vec<[Excerpt; 2]>, ParseError>> {
     let mut forms = inside(untagged(form), "{")?;
     let mut fields = Vec::new();
@@ -198,13 +198,13 @@ pub fn fields(form: Excerpt) -> Option<Result<Vec<[Excerpt; 2]>, ParseError>> {
     Some(Ok(fields))
 }
 
-/// The name of a keyword without its namespace: `read` for `:register/read`.
+/// Returns the name of a keyword without its namespace: `read` for `:register/read`.
 pub fn name(keyword: &str) -> Option<&str> {
     let name = keyword.strip_prefix(':')?;
     Some(name.rsplit_once('/').map_or(name, |(_, name)| name))
 }
 
-/// The characters that a text such as `"a\n"` stands for.
+/// Returns the characters that a text such as `"a\n"` stands for.
 pub fn text(form: Excerpt) -> Result<String, ParseError> {
     let quoted = form.text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
     let quoted = quoted.ok_or_else(|| form.expected("a text in quotation marks"))?;
@@ -223,7 +223,7 @@ pub fn text(form: Excerpt) -> Result<String, ParseError> {
     String::from_utf16(&units).map_err(|_| form.expected("only whole characters"))
 }
 
-/// What the escape after a backslash stands for, and its length.
+/// Decodes the escape sequence after a backslash. Returns its UTF-16 code unit and the length of the sequence.
 fn unescaped(escape: &str) -> Option<(u16, usize)> {
     let plain = match escape.chars().next()? {
         'n' => '\n',
@@ -241,7 +241,7 @@ fn unescaped(escape: &str) -> Option<(u16, usize)> {
     Some((plain as u16, 1))
 }
 
-/// A canonical text that is the same for all ways to write one value, such as `[1 "a"]` for `( 1N, "\u0061" )`.
+/// Returns a canonical text that is the same for all ways to write one value, such as `[1 "a"]` for `( 1N, "\u0061" )`.
 pub fn canonical(form: Excerpt) -> Result<String, ParseError> {
     let body = untagged(form);
     let tags = &form.text[..form.text.len() - body.text.len()];
@@ -266,7 +266,7 @@ pub fn canonical(form: Excerpt) -> Result<String, ParseError> {
     Ok(tags + &value)
 }
 
-/// An integer such as `4`, `+4` or `4N`.
+/// Parses an integer such as `4`, `+4` or `4N`.
 pub fn integer(text: &str) -> Option<i128> {
     text.strip_suffix('N').unwrap_or(text).parse().ok()
 }

@@ -81,7 +81,7 @@ impl Event<'_> {
     }
 }
 
-/// The name of a client; `None` if the process is not a client.
+/// Returns the client name of a process, or `None` if the process is not a client.
 fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
     if process.starts_with(':') {
         let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.contains(&name));
@@ -213,13 +213,13 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     Ok(events)
 }
 
-/// Whether a line that is not an event begins like one. Skipping such a line would change the history.
+/// Returns whether a line that is not an event begins like one. Skipping such a line would change the history.
 fn is_damaged_event(line: &str) -> bool {
     let mut words = line.split_whitespace();
     words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))
 }
 
-/// The offset of the first process in the line that is followed by a phase and a function.
+/// Returns the offset of the first process in the line that is followed by a phase and a function.
 fn event_start(line: &str) -> Option<usize> {
     const BLANKS: [char; 2] = [' ', '\t'];
     let is_phase = |at: usize| {

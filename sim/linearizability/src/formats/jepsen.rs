@@ -20,7 +20,7 @@ use crate::{
     models::{Answer, RegisterAction, RegisterOp, Value},
 };
 
-/// Which pairs are wrapped around each value of a history: `[key value]`, `[version value]`, both or neither.
+/// Describes the pairs in which a history wraps each value: `[key value]`, `[version value]`, both or neither.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pairs {
     pub with_key: bool,
@@ -60,7 +60,7 @@ impl Pairs {
         Pairs { with_key: has_both || !has_version, with_version: has_both || has_version }
     }
 
-    /// The operation of a call or an answer.
+    /// Parses the operation of a call event or a return event.
     fn operation(self, event: &Event) -> Result<RegisterOp, ParseError> {
         let is_answer = event.phase == Phase::Ok;
         let mut key = None;
@@ -113,8 +113,8 @@ pub fn value_of(form: Excerpt) -> Result<Value, ParseError> {
     Ok(Some(edn::canonical(form)?).filter(|value| value != "nil").map(Arc::from))
 }
 
-/// Refuses a history whose keys are not in pairs. Such a key would be dropped or mistaken for a value, and all keys
-/// would become one register.
+/// Refuses a history that gives its keys in any other way than as `[key value]` pairs. Such keys would be dropped or
+/// mistaken for values, and all keys would become one register.
 fn refuse_other_keys(events: &[Event]) -> Result<(), ParseError> {
     const ADVICE: &str =
         "for a register for each key, write every value as `[key value]`, and `[key nil]` in the call of a read";

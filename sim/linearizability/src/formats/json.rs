@@ -21,7 +21,7 @@ const OTHERS: [(&[&str], &str); 4] = [
     (&["valid?"], "the history of the run; the results of Jepsen's checkers are not read"),
 ];
 
-/// The format of the first object; `None` if the text does not begin with one, perhaps in an array.
+/// Returns the format of the first object; `None` if the text does not begin with one, perhaps in an array.
 pub fn kind(text: Excerpt) -> Result<Option<Kind>, ParseError> {
     let start = text.text.trim_start().trim_start_matches('[').trim_start();
     if !start.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"')) {
@@ -51,7 +51,7 @@ pub fn kind(text: Excerpt) -> Result<Option<Kind>, ParseError> {
     ))
 }
 
-/// The value with which the text begins.
+/// Parses the JSON value at the beginning of the text. Returns its excerpt and the parsed value.
 fn first<T: DeserializeOwned>(text: Excerpt) -> Result<(Excerpt, T), ParseError> {
     let mut values = Deserializer::from_str(text.text).into_iter();
     match values.next() {
@@ -92,8 +92,8 @@ pub fn for_each<'a, T: DeserializeOwned>(
     }
 }
 
-/// Each of Jepsen's records in a text of JSON, and the same record in EDN. The names of its fields become keywords, and
-/// so do the values of `type` and `f`. All else stays as it is written, so that no number is rounded.
+/// Returns each of Jepsen's records in a text of JSON, and the same record in EDN. The names of its fields become
+/// keywords, and so do the values of `type` and `f`. All else stays as it is written, so that no number is rounded.
 pub fn records_as_edn(text: Excerpt) -> Result<Vec<(Excerpt, String)>, ParseError> {
     let mut records = Vec::new();
     for_each(text, |record, _: IgnoredAny| {

@@ -20,8 +20,9 @@
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
 //!
-//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of
-//! both. Then `call` and `return` are times.
+//! Calls and returns may both have a `time`. Alternatively, each line may be a whole operation, with the fields of a
+//! call and of a return, provided that the file has no separate return lines. In that form, `call` and `return` are
+//! timestamps.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
@@ -62,8 +63,9 @@ pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
 
 fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     let mut history = HistoryBuilder::new(false);
-    // Open calls whose line looks like a whole operation: `with_end` has those with a return or an outcome, and
-    // `with_answer` the gets with a value. That is accepted only if a return line with these fields follows.
+    // These two collections hold open calls whose line looks like a whole operation. `with_end` has the calls with a
+    // `return` or an `outcome` field, and `with_answer` has the gets with a `value`. Such a call is accepted only if a
+    // separate return line with these fields follows.
     let mut with_end = BTreeMap::new();
     let mut with_answer = BTreeSet::new();
     for line in text.lines() {
@@ -139,8 +141,8 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    /// The value of a field. Null counts as missing, because tables that were converted to JSON have null in the
-    /// columns that a row does not use.
+    /// Returns the value of a field. Null counts as missing, because tables that were converted to JSON have null in
+    /// the columns that a row does not use.
     fn get(&self, name: &str) -> Option<&Value> {
         self.fields.get(name).filter(|value| !value.is_null())
     }
@@ -149,7 +151,7 @@ impl<'a> Fields<'a> {
         self.get(name).is_some()
     }
 
-    /// Whether the line says that its operation has ended. The outcome `unknown` does not count as an end.
+    /// Returns whether the line says that its operation has ended. The outcome `unknown` does not count as an end.
     fn tells_end(&self) -> bool {
         self.has("return") || self.get("outcome").is_some_and(|outcome| outcome != "unknown" && outcome != "")
     }
@@ -161,7 +163,7 @@ impl<'a> Fields<'a> {
         NAMES_OF_TIME.iter().find_map(named).map(|(_, value)| Time::of_json(value))
     }
 
-    /// Which of the names in `others` the line uses instead of the field `meant`, if any.
+    /// If the line lacks the field `meant` but has one of the fields in `others`, returns the name of that other field.
     fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
         others.iter().copied().find(|other| !self.fields.contains_key(meant) && self.has(other))
     }
@@ -227,7 +229,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The name or the number of a client or a call.
+    /// Returns the value of the field `name`, which identifies a client or a call by a string or a number.
     fn name(&self, name: &str) -> Result<String, ParseError> {
         let value = self.get(name);
         if let Some(Value::String(text)) = value {

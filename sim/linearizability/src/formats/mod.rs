@@ -106,7 +106,7 @@ fn initial_of_register(text: &str) -> Result<Value, ParseError> {
     }
 }
 
-/// Whether the text is blank, or an empty list.
+/// Returns whether the text is blank, or an empty list.
 fn is_empty(text: &str) -> bool {
     let text = text.trim();
     text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text).trim().is_empty()

@@ -1,4 +1,5 @@
-//! Finds a read that is wrong in any order, without a search: no write has left its value.
+//! Finds, without a search, a read that is wrong in every order because no write can have supplied the value that it
+//! returned.
 //!
 //! A write can explain a read only if it is called before the read returns, and if no other write lies wholly between
 //! the two. The initial value counts as a write that returned before the history.
@@ -7,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Answer;
 use crate::operation::{Impossible, Operation};
 
-/// What an operation does with the value of its key. A value of `None` is nil.
+/// Describes how an operation reads and writes the value of its key. A value of `None` is nil.
 pub struct Access<'a> {
     /// The value that the key had, if the answer tells it.
     read: Answer<Option<&'a str>>,
     write: Option<Write<'a>>,
-    /// Whether an operation that returned has certainly written.
+    /// Whether the write has certainly happened if the operation returned.
     is_certain: bool,
 }
 

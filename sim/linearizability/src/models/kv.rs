@@ -18,7 +18,7 @@ pub struct KvOp {
     pub action: KvAction,
 }
 
-/// `None` stands for the value of a key that does not exist.
+/// An operation on one key. A value of `None` means that the key does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvAction {
     Get {
@@ -41,7 +41,7 @@ pub enum KvAction {
 }
 
 impl KvOp {
-    /// The same operation without its answer.
+    /// Returns the same operation without its answer.
     pub fn without_answer(&self) -> KvOp {
         let mut call = self.clone();
         match &mut call.action {

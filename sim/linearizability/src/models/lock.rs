@@ -1,5 +1,5 @@
-//! Locks, as Knossos's `model/mutex`: a lock is free at first, and any client may release it. There is one, or one for
-//! each key.
+//! The model of locks, like Knossos's `model/mutex`: a lock is free at first, and any client may release it. A history
+//! has either a single lock or one lock for each key.
 use std::{fmt, sync::Arc};
 
 use crate::operation::Model;
@@ -14,7 +14,7 @@ pub struct LockOp {
 }
 
 impl LockOp {
-    /// The same operation without its answer.
+    /// Returns the same operation without its answer.
     pub fn without_answer(&self) -> LockOp {
         LockOp { has_answer: false, ..self.clone() }
     }

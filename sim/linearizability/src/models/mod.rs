@@ -15,10 +15,11 @@ pub use self::{
     register::{RegisterAction, RegisterOp, Registers, Value},
 };
 
-/// The answer that the client got; `None` if it got none. Then any answer is right, and only the effect matters.
+/// The answer that the client got, or `None` if it got none. Without an answer there is nothing to check, and only the
+/// operation's effect matters.
 pub type Answer<T> = Option<T>;
 
-/// Whether the client got the right answer, or none.
+/// Returns true if the client got the right answer, or no answer at all.
 fn is_right<T: PartialEq>(answer: Option<&T>, right: &T) -> bool {
     answer.is_none_or(|answer| answer == right)
 }

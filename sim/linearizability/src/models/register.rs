@@ -1,4 +1,5 @@
-//! Registers that hold values of any kind: read, write, compare-and-set. There is one, or one for each key.
+//! Registers that hold values of any kind: read, write, compare-and-set. A history has either a single register or one
+//! register for each key.
 use std::{fmt, sync::Arc};
 
 use super::{
@@ -28,7 +29,7 @@ pub enum RegisterAction {
 }
 
 impl RegisterOp {
-    /// The same operation without its answer.
+    /// Returns the same operation without its answer.
     pub fn without_answer(&self) -> RegisterOp {
         let mut call = RegisterOp { version: None, ..self.clone() };
         match &mut call.action {

@@ -1,7 +1,7 @@
 //! The breadth-first search, for histories with many pending operations.
 //!
 //! A pass goes through the returns in time order, and keeps all configurations that explain the history so far. An
-//! operation is linearized only when a return calls for it (Lowe's just-in-time linearization).
+//! operation is linearized only when that is needed to get past a return (Lowe's just-in-time linearization).
 //!
 //! Configurations would be far too many if each set of used pending operations made another one. So a pass counts only
 //! the *scarce* classes of pending operations, and may use any other one as often as it likes, once it is called. Such
@@ -30,7 +30,7 @@ type Slots = u128;
 
 /// The cost of making a configuration, in the steps of a [`Meter`].
 const STEPS_TO_MAKE: usize = 2;
-/// The further cost of keeping a configuration, in the same unit.
+/// The additional cost of storing a new configuration, in the steps of a [`Meter`].
 const STEPS_TO_KEEP: usize = 6;
 
 pub fn search<M: Model>(model: &M, part: &Part<M::Op>, meter: Meter) -> Outcome {
@@ -70,19 +70,20 @@ struct Search<'a, M: Model> {
 #[derive(Clone)]
 struct Configuration<S> {
     state: S,
-    /// The open operations that are linearized.
+    /// The slots of the open operations (called, but not yet returned) that are already linearized.
     done: Slots,
     /// Two sets: the pending operations that are linearized, and those among them that belong to a scarce class.
     used: Rc<[BitSet; 2]>,
     /// The cost of the pending operations that this configuration has used. Between two configurations that are
     /// otherwise alike, the cheaper one is kept.
     price: Price,
-    /// The class of the first overdraft.
+    /// The first class of pending operations that this configuration has overdrawn, that is, used more often than the
+    /// history allows.
     overdrawn: Option<usize>,
     /// Whether the last linearized operation is a pending one. If so, no overwrite is tried next, because it would only
     /// erase that operation's effect.
     is_after_pending: bool,
-    /// The place of the last operation in the trail.
+    /// The index in `trail` of the last linearized operation.
     last: Option<usize>,
 }
 
@@ -93,9 +94,9 @@ struct Price {
 }
 
 impl<S> Configuration<S> {
-    /// Whether this configuration makes `other` redundant. Both must have the same state and the same linearized open
-    /// operations. A configuration with an overdraft never covers one without, because only a configuration without an
-    /// overdraft can become a linearization.
+    /// Returns whether this configuration makes `other` redundant. The two must have the same state and must have
+    /// linearized the same open operations. A configuration with an overdraft never makes one without an overdraft
+    /// redundant, because only the latter can become a linearization.
     fn covers(&self, other: &Self) -> bool {
         let [mine, theirs] = [&self.used[1], &other.used[1]];
         let is_preferred = || self.overdrawn.is_none() || other.overdrawn.is_some();
@@ -103,13 +104,14 @@ impl<S> Configuration<S> {
     }
 }
 
-/// Configurations of which none covers another one.
+/// A set of configurations in which none makes another one redundant.
 struct Frontier<S> {
     /// The configurations in the order in which they were added. One that a later one covers is replaced with `None`.
     all: Vec<Option<Configuration<S>>>,
-    /// The hasher has no random seed, and the map is never iterated.
+    /// The indices into `all`, grouped by linearized open operations and state. The hasher has no random seed, and the
+    /// map is never iterated.
     alike: HashMap<(Slots, S), Vec<usize>, BuildHasherDefault<DefaultHasher>>,
-    /// The states that the search has not expanded yet, the cheapest first.
+    /// The configurations that the search has not expanded yet, as indices into `all`. The cheapest comes first.
     waiting: BinaryHeap<Reverse<(Price, usize)>>,
 }
 
@@ -204,8 +206,8 @@ impl<M: Model> Search<'_, M> {
         Some(frontier.all.into_iter().flatten().collect())
     }
 
-    /// The state after `op`. Returns `None` if its answer is wrong here, if it is a read, or if it is an overwrite
-    /// right after a pending operation.
+    /// Returns the state after `op`. Returns `None` if the answer of `op` is wrong here, if `op` is a read, or if it is
+    /// an overwrite right after a pending operation.
     fn step(&mut self, from: &Configuration<M::State>, op: &M::Op) -> Option<M::State> {
         let is_useful = match self.model.effect(op) {
             Effect::None => false,
@@ -249,8 +251,8 @@ impl<M: Model> Search<'_, M> {
                 next.price.overdrafts += 1;
                 next.overdrawn.get_or_insert(number);
             }
-            // Using up an overwrite costs more than one other operation but less than two, because an overwrite fits
-            // every state and so is more useful to keep.
+            // A pending overwrite costs 3 and any other pending operation costs 2. An overwrite is valid in every
+            // state, so it is more useful to save for later.
             next.price.worth += if self.model.effect(op) == Effect::Overwrite { 3 } else { 2 };
             self.add(frontier, next, unused.map(OpRef::Pending));
         }

@@ -8,8 +8,9 @@ use std::{
 
 use super::Meter;
 
-/// A configuration consists of the linearized operations, the linearized pending operations, and the state after them.
-/// The map lists the sets of pending operations for each combination of the other two parts.
+/// The configurations that were tried. A configuration has three parts: the linearized operations that returned, the
+/// linearized pending operations, and the resulting state. The map's key is the first and the third part, and its value
+/// lists the sets of pending operations.
 ///
 /// Invariant: no set in a list contains another one.
 pub struct Cache<S> {
@@ -73,13 +74,15 @@ impl BitSet {
         }
     }
 
-    /// The same set in less memory. Nearly all early operations are linearized and nearly all late ones are not.
+    /// Returns a compressed copy of the set. It is small because nearly all early operations are linearized and nearly
+    /// all late ones are not.
     fn compact(&self) -> CompactSet {
         let rest = &self.words[self.full_words..self.used_words];
         if rest.len() <= DENSE_WORDS_MAX {
             return CompactSet { full_words: self.full_words, rest: rest.into() };
         }
-        // One operation that stays open for long must not make every configuration large.
+        // Store only the words that are not full. Otherwise one operation that stays open for long would make every
+        // configuration large.
         let not_full = (0..).zip(rest).filter(|(_, word)| **word != u64::MAX).flat_map(|(place, word)| [place, *word]);
         CompactSet { full_words: !self.full_words, rest: not_full.chain([rest.len() as u64]).collect() }
     }

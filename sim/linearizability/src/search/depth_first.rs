@@ -2,12 +2,12 @@
 //!
 //! The calls and returns of a history form a list in time order. The next operation of a linearization must have its
 //! call before the first return in the list. The search linearizes such an operation if its answer is right, and lifts
-//! its two events out of the list. If it reaches a return instead, it has missed the last chance to linearize this
-//! operation and backtracks. The history is linearizable once the list is empty. A read that fits is linearized at
-//! once and without an alternative, because it takes nothing away from any other operation.
+//! its two events out of the list. If it reaches a return instead, the returning operation can no longer be linearized,
+//! so the search backtracks. The history is linearizable once the list is empty. A read whose answer is right is
+//! linearized at once, and no alternative is tried, because a read does not change the state for any other operation.
 //!
-//! The search does not keep pending operations in the list. It tries them only where no other operation leads on, and
-//! may leave them out. Two refinements keep this cheap:
+//! The search does not keep pending operations in the list. It tries them only when no operation that returned can come
+//! next, and may leave them out. Two refinements keep this cheap:
 //! - A configuration that differs from a cached one only by more pending operations is not tried, because it leads to
 //!   nothing new.
 //! - The search continues with as few pending operations as possible, so that the cheaper configurations are cached
@@ -32,7 +32,7 @@ struct Search<'a, M: Model> {
     meter: Meter,
     has_reads: bool,
     events: EventList,
-    /// The linearized operations that returned.
+    /// The operations that have a return and are linearized so far.
     linearized: BitSet,
     current: Current<M::State>,
     steps: Vec<Step<M::State>>,
@@ -41,7 +41,7 @@ struct Search<'a, M: Model> {
     furthest: Furthest<M::State>,
 }
 
-/// The part of a configuration that pending operations change.
+/// The part of a configuration that changes when a pending operation is linearized.
 #[derive(Clone)]
 struct Current<S> {
     state: S,
@@ -49,49 +49,50 @@ struct Current<S> {
     pending: BitSet,
 }
 
-/// Linearizes either one operation that returned, or some pending ones.
+/// One step of the search. It linearizes either one operation that returned, or several pending operations.
 struct Step<S> {
     ops: Vec<OpRef>,
-    /// The number of operations in the steps before it.
+    /// The number of operations that all earlier steps have linearized.
     ops_before: usize,
     before: Current<S>,
-    /// What to try after this step is undone.
+    /// The alternative that the search tries after it has undone this step.
     resume: Cursor,
 }
 
-/// What to try next in the current configuration.
+/// The alternative that the search tries next in the current configuration.
 #[derive(Clone, Copy)]
 enum Cursor {
     /// The configuration is new. Try a read whose answer is right, or else the first call in the event list.
     Start,
-    /// The operation that is called at this slot of the event list.
+    /// Try the operation whose call is at this slot of the event list.
     Event(usize),
-    /// No operation in the event list leads on from the latest dead end. Try the next pending operation.
+    /// The search is at a dead end: no operation that returned can come next. Try the next pending operation.
     Pending,
     /// Nothing is left to try.
     Done,
 }
 
-/// A configuration from which only pending operations can lead on. The search tries small sets of them first, and a
-/// larger set only after the smaller ones have failed.
+/// A configuration in which no operation that returned can come next, so the search must try pending operations. It
+/// tries small sets of them first, and a larger set only after the smaller ones have failed.
 struct DeadEnd<S> {
-    /// The return that the search reached. Operations that were called later cannot help.
+    /// The return event that the search could not get past. Operations that were called after it cannot help.
     until: Event,
-    /// The configurations that pending operations led to, with these operations. The first one is the dead end itself.
+    /// The configurations reached from this dead end, each with the pending operations that lead to it. The first
+    /// element is the dead end itself.
     reached: Vec<(Current<S>, Vec<OpRef>)>,
     /// The index in `reached` of the configuration from which the next attempt starts.
     from: usize,
-    /// The class of the pending operation that the next attempt uses.
+    /// The number of the class (group of equal pending operations) that the next attempt takes its operation from.
     next: usize,
 }
 
 /// The furthest return that the search has reached and never got past.
 struct Furthest<S> {
-    /// Its slot in the event list; 0 before the first dead end.
+    /// The slot of the furthest return in the event list. It is 0 before the first dead end.
     event: usize,
-    /// The states in which the search reached it.
+    /// The model's states in which the search reached the furthest return.
     states: States<S>,
-    /// The longest order of operations that ends at this return.
+    /// The longest order of operations with which the search reached the furthest return.
     order: Vec<OpRef>,
     /// The number of search steps that `order` consists of.
     steps: usize,
@@ -154,8 +155,9 @@ impl<'a, M: Model> Search<'a, M> {
                 && let Some(state) = self.model.step(&self.current.state, read)
             {
                 if self.is_after_pending() {
-                    // A pending operation has just made this read possible. The search continues after the read, so the
-                    // dead end need not continue from the configuration before it.
+                    // A pending operation has just made this read possible, and the search will continue after the
+                    // read. Remove the configuration before the read from the dead end's list, since there is no need
+                    // to continue from it as well.
                     self.dead_ends.last_mut().expect("pending operations are tried at dead ends").reached.pop();
                 }
                 return Some(self.linearize(op, state, Cursor::Done));
@@ -175,8 +177,8 @@ impl<'a, M: Model> Search<'a, M> {
         if event.is_return {
             self.note_dead_end(slot);
             if self.is_after_pending() {
-                // Pending operations led here from a dead end. That dead end has this configuration in its `reached`,
-                // and will continue from it later.
+                // The search got here by linearizing pending operations at a dead end. That dead end lists this
+                // configuration in `reached` and will continue from it later, so backtrack for now.
                 return self.undo();
             }
             let reached = vec![(self.current.clone(), Vec::new())];
@@ -188,7 +190,7 @@ impl<'a, M: Model> Search<'a, M> {
         Some(state.map_or(resume, |state| self.linearize(event.op, state, resume)))
     }
 
-    /// Takes an operation that returned, if it leads to a new configuration.
+    /// Linearizes an operation that returned, unless the resulting configuration has already been tried.
     fn linearize(&mut self, op: usize, state: M::State, resume: Cursor) -> Cursor {
         assert!(self.linearized.insert(op));
         self.meter.add_bytes(self.model.bytes(&state));

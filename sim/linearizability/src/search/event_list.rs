@@ -29,7 +29,8 @@ impl EventList {
             sorted.extend([(operation.called_at, false, op), (returned_at, true, op)]);
         }
         sorted.sort_unstable(); // At equal positions calls come first, because the operations are concurrent.
-        // Calls without a return between them are tried in the order of the guesses.
+        // Sort each run of consecutive calls by `guess`, so that the search first tries the operation that probably
+        // took effect first.
         for calls in sorted.split_mut(|(_, is_return, _)| *is_return) {
             calls.sort_by_key(|(at, _, op)| (operations[*op].guess, *at, *op));
         }
@@ -54,7 +55,7 @@ impl EventList {
         self.events[slot]
     }
 
-    /// The slot of the first event in the list.
+    /// Returns the slot of the first event in the list.
     pub fn first(&self) -> usize {
         self.events[0].next
     }

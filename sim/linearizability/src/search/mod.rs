@@ -4,8 +4,8 @@
 //! choice until the end of the history, and that makes histories with many timeouts hard. Three methods share the work:
 //! - `depth_first.rs` soon finds a linearization of most correct histories. To refute one it must try everything.
 //! - The model finds answers that are impossible in any order.
-//! - `breadth_first.rs` counts only those pending operations that are scarce. It gets the histories with pending
-//!   operations that the other two leave undecided.
+//! - `breadth_first.rs` is for histories with pending operations that the other two methods leave undecided. It keeps
+//!   count of only those pending operations that it could run out of.
 //!
 //! Invariants:
 //! - The verdict depends only on the arguments: there is no clock, no random hash and no thread.
@@ -28,24 +28,24 @@ const STEPS_PER_CONFIGURATION: u64 = 32;
 /// A configuration takes about this much memory.
 const BYTES_PER_CONFIGURATION: u64 = 256;
 
-/// In a first round, each search method gets only the budget divided by this, before any method gets all of it.
+/// Each search method first runs with the budget divided by this number, before any method gets the whole budget.
 const FIRST_ROUND_DIVISOR: u64 = 16;
 
-/// How many configurations each search method may try. Cheaper work, such as a comparison, counts as a fraction of a
-/// configuration, and a large state counts as several. Each partition gets the whole budget, so that its verdict does
-/// not depend on the other partitions.
+/// The number of configurations that each search method may try. Cheaper work, such as a comparison, counts as a
+/// fraction of a configuration, and a large state counts as several. Each partition gets the whole budget, so that its
+/// verdict does not depend on the other partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// The default budget for a history of this many operations. Even if ten clients use one register all the time, a
-    /// correct history needs less. A short history takes a few seconds and a few hundred megabytes at most.
+    /// Returns the default budget for a history of this many operations. Even if ten clients use one register all the
+    /// time, a correct history needs less. A short history takes a few seconds and a few hundred megabytes at most.
     pub fn of(operations: usize) -> Self {
         Budget(1_000_000 + 20 * operations as u64)
     }
 }
 
-/// What a search has spent of its budget, in steps.
+/// Counts how much of its budget a search has spent, in steps.
 struct Meter {
     spent: u64,
     limit: u64,
@@ -145,7 +145,7 @@ fn decide<M: Model>(model: &M, part: &Part<M::Op>, budget: Budget) -> Outcome {
     search(budget)
 }
 
-/// The verdicts of the depth-first search, of the breadth-first search, and of the model's check for impossible
+/// Returns the verdicts of the depth-first search, of the breadth-first search, and of the model's check for impossible
 /// answers. The last one is undecided unless it finds a violation.
 #[cfg(test)]
 pub fn verdict_of_each_method<M: Model>(model: &M, history: &[Operation<M::Op>], budget: Budget) -> [Verdict; 3] {

@@ -7,7 +7,7 @@ use crate::{
     verdict::{Stuck, Violation},
 };
 
-/// How many different states a violation lists for one operation.
+/// The most states that the report of a violation lists for one operation.
 const STATES_SHOWN: usize = 8;
 
 /// The operations of one partition. Each list is in the order of the calls.
@@ -27,9 +27,9 @@ pub enum OpRef {
     Pending(usize),
 }
 
-/// What a search has found at the return that it could not get past.
+/// The details of a failed search, collected at the return that the search could not get past.
 pub struct Evidence<S> {
-    /// The operation that returns there.
+    /// The operation whose return the search could not get past.
     pub culprit: usize,
     pub states: States<S>,
     /// A linearization of the history before that return, if one is known.
@@ -97,13 +97,13 @@ impl<'a, O: Eq + Display> Part<'a, O> {
         Part { returned, pending, classes }
     }
 
-    /// The pending operations of class `number`, or `None` if none of them was called by position `until`. In that case
-    /// the result is also `None` for all higher numbers.
+    /// Returns the pending operations of class `number`, or `None` if none of them was called by position `until`. In
+    /// that case the result is also `None` for all higher numbers.
     pub fn class(&self, number: usize, until: u64) -> Option<&[usize]> {
         self.classes.get(number).map(Vec::as_slice).filter(|class| self.pending[class[0]].called_at <= until)
     }
 
-    /// The first operation of a class that is not used yet, if it is called by this position.
+    /// Returns the first operation of `class` that is not in `used`, provided that it was called by position `until`.
     pub fn unused(&self, class: &[usize], used: &BitSet, until: u64) -> Option<usize> {
         let first = class.partition_point(|&op| used.contains(op));
         class.get(first).copied().filter(|&op| self.pending[op].called_at <= until)
@@ -139,7 +139,7 @@ impl<'a, O: Eq + Display> Part<'a, O> {
         );
     }
 
-    /// The violation that the model finds without a search.
+    /// Returns the violation that the model finds without a search.
     pub fn impossible(&self, model: &impl Model<Op = O>) -> Option<Violation> {
         let operations = [&self.returned[..], &self.pending[..]].concat();
         let Impossible { operation, expected } = model.impossible(&operations)?;
@@ -182,7 +182,8 @@ impl<'a, O: Eq + Display> Part<'a, O> {
                     is_ordered[op] = true;
                 }
             }
-            // These are the other operations that could come next in the order if their answers were right.
+            // Also report the other operations that were called in time to come next, but whose answers are wrong in
+            // the last state.
             for (op, operation) in self.returned.iter().enumerate() {
                 let is_open = operation.called_at <= at && !is_ordered[op];
                 if is_open && op != culprit && model.step(&last, &operation.op).is_none() {

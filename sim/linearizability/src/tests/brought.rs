@@ -1,10 +1,10 @@
-//! Files as other tools leave them: Jepsen's records in JSON, locks, logs with foreign bytes, and formats that are not
-//! read.
+//! Tests files that other tools write: Jepsen's records in JSON, histories of locks, logs with bytes that are not
+//! UTF-8, and unsupported formats.
 use serde_json::{Value as Json, json};
 
 use super::*;
 
-/// The verdict, or the error.
+/// Checks a file with this content, and returns the name of the verdict or the error message.
 fn outcome(bytes: impl AsRef<[u8]>) -> String {
     let checked = decode("h", bytes.as_ref().to_vec()).and_then(|text| check_text("h", &text, None, None));
     checked.map_or_else(|error| error.to_string(), |(_, verdict)| name(&verdict).to_owned())
@@ -16,7 +16,7 @@ fn check(bytes: impl AsRef<[u8]>, expected: &str) {
     assert!(outcome.contains(expected), "{outcome}");
 }
 
-/// The events of one of Jepsen's logs of etcd, as elle-cli takes them.
+/// Returns the events of one of Jepsen's logs of etcd, as elle-cli takes them.
 fn records(log: &str) -> Vec<Json> {
     let record = |line: &str| {
         let words: Vec<_> = line.split_once(" - ")?.1.split_whitespace().collect();

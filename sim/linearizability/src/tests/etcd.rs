@@ -10,7 +10,7 @@ use super::{
 struct Etcd {
     revision: i64,
     compacted: i64,
-    /// Each key as an answer has it, and its lease.
+    /// For each key, its JSON as it appears in an answer, and the id of its lease.
     keys: BTreeMap<String, (Json, i64)>,
     leases: BTreeSet<i64>,
 }
@@ -26,7 +26,8 @@ fn whole(json: &Json) -> i64 {
 }
 
 impl Etcd {
-    /// The state after a request, and its `Output`. `None` if the request is refused.
+    /// Executes a request, and returns the new state and the request's `Output`. Returns `None` if the request is
+    /// refused.
     fn execute(&self, input: &Json) -> Option<(Etcd, Json)> {
         let mut next = self.clone();
         let mut output = json!({ "Error": "" });
@@ -203,7 +204,7 @@ fn the_verdict_on_a_report_is_that_of_trying_all_orders() {
         let [clients, timeouts] = [1 + random.below(3), random.below(5)];
         let calls = random.calls(10, clients, timeouts);
         let mut run = run(&mut random, &calls, 2, 20, |call| call % 7);
-        // No verdict may depend on a watch, also not on one that is wrong.
+        // The verdict must not depend on watch events, even if they are missing or wrong.
         match seed % 3 {
             0 => run.events.clear(),
             1 => run.events.iter_mut().for_each(|event| event["Revision"] = (2 + random.below(4)).into()),
@@ -235,7 +236,7 @@ fn a_long_report_with_many_timeouts_is_decided() {
     }
 }
 
-/// The verdict on calls that follow each other, after a read of the empty store.
+/// Returns the verdict on calls that follow each other, after a read of the empty store.
 fn verdict_in_turn(calls: &[(Json, Json)]) -> Verdict {
     let empty = (range(0), EMPTY.execute(&range(0)).unwrap().1);
     let call = |(op, number): ((Json, Json), u64)| {

@@ -9,7 +9,7 @@ use rand_chacha::{
 
 use super::*;
 
-/// One line for each operation.
+/// Parses a history, and describes each operation in one line.
 fn operations(text: &str) -> String {
     let (_, history) = jepsen::history(&events(text)).unwrap();
     described(&history).iter().map(|operation| format!("{operation}\n")).collect()
@@ -241,7 +241,7 @@ fn errors_have_file_line_and_expectation() {
     lines(&["0 :invoke :read [7 nil]", "1 :invoke :read nil"], "2: expected a pair `[key value]`");
 }
 
-/// A damaged file has a verdict or an error, and gets either quickly.
+/// Reading a damaged file must quickly give either a verdict or an error.
 #[test]
 fn no_damage_makes_the_reader_panic() {
     const FILES: [&str; 5] = [

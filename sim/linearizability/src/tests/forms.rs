@@ -1,7 +1,7 @@
 //! Tests of the forms in which people write histories: each is read as it is meant, or refused with advice.
 use super::*;
 
-/// The verdict, or the error.
+/// Checks a file with this text, and returns the name of the verdict or the error message.
 fn outcome(text: &str, order: Option<Order>) -> String {
     let checked = check_file("h", text, Options { order, ..Options::default() });
     checked.map_or_else(|error| error.to_string(), |(_, judgement)| name(&judgement.verdict).to_owned())
@@ -17,7 +17,8 @@ fn judgement(text: &str) -> Judgement {
     check_file("h", text, Options::default()).unwrap().1
 }
 
-/// A line for each operation: client, op, value, and the fields with its times.
+/// Builds a history with one line for each operation. Each tuple has the client, the op, the value, and the time
+/// fields.
 fn whole(operations: &[(&str, &str, &str, &str)]) -> String {
     let line = |(client, op, value, times): &(&str, &str, &str, &str)| {
         format!(r#"{{"client":"{client}","op":"{op}","key":"k","value":"{value}","outcome":"ok",{times}}}"#) + "\n"
@@ -25,7 +26,8 @@ fn whole(operations: &[(&str, &str, &str, &str)]) -> String {
     operations.iter().map(line).collect()
 }
 
-/// Two writes, from 10 to 20 and from 30 to 40, and a read of the first one.
+/// Builds a history with two writes, at times 10 to 20 and 30 to 40, and a read at `times` that returns the value of
+/// the first write.
 fn read_at(times: &str) -> String {
     let writes = [("ann", "put", "x", r#""call":10,"return":20"#), ("ann", "put", "y", r#""call":30,"return":40"#)];
     whole(&[("bob", "get", "x", times)]) + &whole(&writes)
@@ -76,7 +78,8 @@ fn whole_operations_without_times_need_an_order() {
     }
 }
 
-/// A call and its end for each operation: client, number, op, value, and the two times as JSON.
+/// Builds a history with a call line and a return line for each operation. Each tuple has the client, the call number,
+/// the op, the value, and the two times as JSON.
 fn log(operations: &[(u8, u8, &str, &str, [&str; 2])]) -> String {
     let lines = |(client, call, op, value, [called, ended]): &(u8, u8, &str, &str, [&str; 2])| {
         format!(

@@ -37,7 +37,7 @@ fn events(text: &str) -> Vec<events::Event<'_>> {
     if edn::begins_with_map(text.text) { events::of_records(text) } else { events::of_lines(text) }.unwrap()
 }
 
-/// The operations that may have had an effect, as a report shows them.
+/// Returns the operations that may have had an effect, as a report shows them.
 pub fn described<O: Clone + fmt::Display>(history: &history::History<O>) -> Vec<String> {
     let operations = history.timeline(Order::Lines).operations;
     operations.iter().map(|operation| history.describe(operation, Order::Lines)).collect()
@@ -81,8 +81,8 @@ fn key_value_histories_have_the_known_verdicts() {
     }
 }
 
-/// A correct history with ten clients, in which no value is written to the same key twice. Keys for which that happened
-/// in the recorded history are left out.
+/// Returns a correct history with ten clients, in which no value is written to the same key twice. Keys for which that
+/// happened in the recorded history are left out.
 fn correct() -> Vec<Operation<KvOp>> {
     let mut history = porcupine::history(&events(&fixture("kv/c10-ok.txt"))).unwrap().timeline(Order::Lines).operations;
     let (mut written, mut repeated) = (BTreeSet::new(), BTreeSet::new());
@@ -204,8 +204,8 @@ fn write(value: Value) -> RegisterOp {
     on_register(RegisterAction::Write { value })
 }
 
-/// A history in short notation: `w1 (` calls a write of 1, and `w1 )` is its return. `r1` is a read that returns 1. An
-/// operation without a return is pending.
+/// Parses a history in short notation: `w1 (` calls a write of 1, and `w1 )` is its return. `r1` is a read that
+/// returns 1. An operation without a return is pending.
 fn by_hand(events: &str) -> Vec<Operation<RegisterOp>> {
     let mut history: Vec<Operation<RegisterOp>> = Vec::new();
     for (at, event) in (1..).zip(events.split(", ")) {
@@ -399,7 +399,7 @@ fn brute<S, O>(
     })
 }
 
-/// The history before event `end`.
+/// Returns the history before event `end`.
 fn prefix<O: Clone>(history: &[Operation<O>], end: u64) -> Vec<Operation<O>> {
     let begun = history.iter().filter(|operation| operation.called_at < end).cloned();
     let cut =
@@ -411,13 +411,13 @@ fn prefix<O: Clone>(history: &[Operation<O>], end: u64) -> Vec<Operation<O>> {
 #[derive(Debug, Clone)]
 struct Plan<O> {
     operation: Operation<O>,
-    /// When a correct store would execute the operation.
+    /// The position at which a correct store would execute the operation.
     executed_at: u64,
     /// Whether the client gets the right answer. Otherwise it gets the random answer in `operation`.
     is_right: bool,
 }
 
-/// Two to six operations in any order. One in three never returns.
+/// Generates two to six operations in any order. One in three never returns.
 fn plans<O: Clone + fmt::Debug + 'static>(ops: impl Strategy<Value = O>) -> impl Strategy<Value = Vec<Plan<O>>> {
     let rows = vec((ops, 0..3, 0u64..12, any::<bool>()), 2..=6);
     let placed = rows.prop_flat_map(|rows| {
@@ -442,7 +442,8 @@ fn plans<O: Clone + fmt::Debug + 'static>(ops: impl Strategy<Value = O>) -> impl
 struct Store<S, O> {
     initial: S,
     step: fn(&S, &O) -> Option<S>,
-    /// The operation with the right answer in a state, or without an answer.
+    /// Returns the operation with the answer that is right in the given state. Without a state, returns it without an
+    /// answer.
     answered: fn(&O, Option<&S>) -> O,
 }
 

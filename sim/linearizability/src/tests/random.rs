@@ -56,8 +56,8 @@ pub fn with_op<O>(call: &Operation<()>, op: O) -> Operation<O> {
     Operation { client: call.client, op, called_at: call.called_at, returned_at: call.returned_at, guess: 0 }
 }
 
-/// Whether the history has a linearization, found by trying all orders. An order is skipped only if its beginning has
-/// the same set of operations and the same state as one that was already tried.
+/// Returns whether the history has a linearization, found by trying all orders. An order is skipped only if its
+/// beginning has the same set of operations and the same state as one that was already tried.
 pub fn has_order<S: Clone + PartialEq, O>(
     history: &[Operation<O>],
     initial: S,
@@ -136,7 +136,8 @@ fn compare_methods<M: Model<Op: Clone>>(
                     violations[method] += 1;
                     !has_order(at + 1) && (!is_first || has_order(*at))
                 }
-                // The model's own method finds only some violations.
+                // Method 2, the model's check for impossible answers, finds only some violations, so it alone may be
+                // undecided.
                 Verdict::Undecided { .. } => method == 2,
             };
             assert!(is_right, "seed {seed}, method {method}: {verdict:?}{}", shown(&history));
@@ -217,7 +218,8 @@ fn each_method_is_right_about_locks() {
     compare_methods(&Locks, draw, answer, |history| verdicts(&Locks, history));
 }
 
-/// A correct history as Maelstrom's `lin-kv` makes it: ten clients, five values, and no compare-and-set that failed.
+/// Returns a correct history as Maelstrom's `lin-kv` makes it: ten clients, five values, and no compare-and-set that
+/// failed.
 fn with_timeouts(seed: u64, timeouts: u64) -> Vec<Operation<RegisterOp>> {
     let mut random = Random::new(seed);
     let calls = random.calls(200, 10, timeouts);
@@ -228,7 +230,7 @@ fn with_timeouts(seed: u64, timeouts: u64) -> Vec<Operation<RegisterOp>> {
     history_of(&Registers::default(), &mut random, &calls, 0, |it| draw_for_register(it, 5), answer)
 }
 
-/// The history, and after it these operations one at a time.
+/// Returns the history with these operations appended, one after another.
 fn followed_by(history: &[Operation<RegisterOp>], ops: Vec<RegisterOp>) -> Vec<Operation<RegisterOp>> {
     let late =
         |(at, op): (u64, _)| Operation { client: 0, op, called_at: 2 * at, returned_at: Some(2 * at + 1), guess: 0 };
@@ -241,7 +243,8 @@ fn histories_with_many_timeouts_are_decided() {
     for (seed, timeouts) in [(1, 8), (2, 31), (3, 31), (4, 40)] {
         let correct = with_timeouts(seed, timeouts);
         assert_eq!(check(&correct), Verdict::Linearizable, "seed {seed}");
-        // Each stale read uses up a write that timed out. The last one finds none left.
+        // Each stale read of the value 1 can be explained by one write of 1 that timed out. There is one more read than
+        // such writes, so the last read is a violation.
         let writes_1 = |operation: &&Operation<RegisterOp>| {
             matches!(&operation.op.action, RegisterAction::Write { value } | RegisterAction::Cas { to: value, .. }
                 if *value == number(1) && operation.returned_at.is_none())

@@ -20,7 +20,7 @@ users = 4
 keys = 6
 timeout_ms = 60_000
 mix = { txn = 60, delete = 15, lease = 30, contest = 25, maintenance = 12, alarm = 2, rare = 35, auth = 45 }";
-/// The limit on a role's permissions, because Go's sort is not stable for longer lists.
+/// The most permissions that a role gets in this test, because Go's sort is not stable for longer lists.
 const PERMISSIONS_MAX: usize = 12;
 
 pub struct Calls {
@@ -139,8 +139,8 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
         Request::Auth(Auth::GrantPermission(role, _)) => {
             model.state().users.roles.get(role).is_none_or(|granted| granted.len() < PERMISSIONS_MAX)
         }
-        // Only denied attempts to raise an alarm are made, because during an alarm etcd reports the alarm before a
-        // denial, and detcd reports the denial first.
+        // Try to raise an alarm only if the attempt will be denied. During an alarm the servers would differ: etcd
+        // checks for the alarm before the permission, and detcd checks the permission first.
         Request::Maintenance(Maintenance::Raise(_)) => is_denied,
         // Avoid a denied campaign in which the caller may write its own key but not read the other keys, because etcd
         // then leaves the caller's key behind.
@@ -154,8 +154,8 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
     }
 }
 
-/// Whether the request has an empty key range. etcd's decision about such a range depends on the shape of its interval
-/// tree.
+/// Returns whether the request has an empty key range. etcd's decision about such a range depends on the shape of its
+/// interval tree.
 fn has_empty_range(request: &Request) -> bool {
     let is_empty = |keys: &Keys| !keys.contains(&keys.start);
     match request {

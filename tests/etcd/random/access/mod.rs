@@ -81,7 +81,7 @@ impl Comparison {
         Comparison { runtime, servers, model: Model::default(), signs_tokens, logins: BTreeMap::new(), calls: 0 }
     }
 
-    /// The id of the latest call.
+    /// Returns the id of the latest call.
     fn op(&self) -> OpId {
         OpId(self.calls)
     }

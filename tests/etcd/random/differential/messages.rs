@@ -63,9 +63,9 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// `is_replayed` says whether servers will later replay the log of these requests. That matters for a transaction
-    /// that writes and also reads at an unreadable revision: the etcd member that answers the client rejects it, but
-    /// members that only replay it apply its writes (etcd issue 18667). detcd always rejects it.
+    /// Creates the generator. `is_replayed` says whether servers will later replay the log of these requests. That
+    /// matters for a transaction that writes and also reads at an unreadable revision: the etcd member that answers the
+    /// client rejects it, but members that only replay it apply its writes (etcd issue 18667). detcd always rejects it.
     pub fn new(seed: u64, is_replayed: bool) -> Messages {
         Messages {
             requests: Requests::at_edges(Seed(seed)),

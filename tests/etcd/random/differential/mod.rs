@@ -38,7 +38,8 @@ use tonic::Code;
 /// The number of pairs of clusters that are compared at the same time, each with its own seed.
 const PAIRS: u64 = 4;
 const REQUESTS: usize = 24_000;
-/// How often the servers swap their data directories. After an even number of swaps, each has its own again.
+/// The number of times that the servers swap their data directories. After an even number of swaps, each has its own
+/// again.
 const HANDOVERS: usize = 2;
 /// The number of requests before a difference that are printed with it.
 const SHOWN: usize = 6;
@@ -199,7 +200,7 @@ impl Pair {
     }
 }
 
-/// The members, the leases and the hash of the history, as text.
+/// Returns the members, the leases and the hash of the history, as text.
 pub async fn state(address: SocketAddr) -> String {
     let (channel, origin) = (Channel::connect(address).await.expect("a connection"), origin(address));
     let mut cluster = ClusterClient::with_origin(channel.clone(), origin.clone());
@@ -213,13 +214,14 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// Whether the servers swap their data directories, which is the case for three of four seeds. With the fourth seed,
-/// the test instead makes requests that have another effect in etcd when it replays its log; see [`Messages::new`].
+/// Returns whether the servers swap their data directories, which is the case for three of four seeds. With the fourth
+/// seed, the test instead makes requests that have another effect in etcd when it replays its log; see
+/// [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }
 
-/// Whether the backend file is deleted when the servers swap their data directories.
+/// Returns whether the backend file is deleted when the servers swap their data directories.
 fn applies_whole_log(seed: u64) -> bool {
     seed % 2 == 1
 }
@@ -238,7 +240,8 @@ async fn watches_differ(etcd: &Server, detcd: &Server) -> Option<String> {
     loop {
         let mut both = [etcd, detcd].map(|server| server.notices.lock().expect("no panic"));
         if *both[0] == *both[1] {
-            // Keep the last notice of each watch, because it says whether the watch is still open.
+            // Discard the notices that have been compared, except the last one of each watch, which says whether the
+            // watch is still open.
             for notices in both.iter_mut().flat_map(|all| all.values_mut()) {
                 notices.drain(..notices.len() - 1);
             }

@@ -28,7 +28,7 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// A server must answer within this time.
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
 
-/// What a client received: the response as text without ids and times, or the error.
+/// The result of a request: the response as text without ids and times, or the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Response { revision: i64, text: String },
@@ -56,7 +56,7 @@ pub struct Server {
     pub notices: Arc<Mutex<BTreeMap<i64, Vec<Notice>>>>,
     /// The id of each watch that was created or cancelled, and whether it was created.
     changed: mpsc::Receiver<(i64, bool)>,
-    /// When a client last created a watch that starts in the past.
+    /// The time at which a client last created a watch that starts at a past revision.
     pub last_old_watch: Option<Instant>,
     noting: JoinHandle<()>,
 }
@@ -76,7 +76,7 @@ impl Server {
         let mut watch = WatchClient::with_origin(channel.clone(), origin.clone());
         let (notices, (change, changed)) = (Arc::<Mutex<BTreeMap<_, Vec<_>>>>::default(), mpsc::channel(1_000));
         let notes = notices.clone();
-        // etcd answers only once the stream has a request.
+        // Open the watch stream in a separate task, because etcd sends no response until the stream has a request.
         let noting = tokio::spawn(async move {
             note(watch.watch(requests).await.expect("a stream").into_inner(), notes, change).await
         });

@@ -12,8 +12,8 @@ use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
 use self::comparison::Comparison;
 use super::requests::Requests;
 
-/// The scenario has few keys, because in a range with more than twelve, etcd returns keys with an equal sort target in
-/// no particular order.
+/// The scenario for this test. It has few keys, because if a range has more than twelve, etcd returns keys that tie in
+/// the sort order in an arbitrary order.
 const SCENARIO: &str = "claim = 'The model answers as etcd does.'
 workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
 const REQUESTS: u64 = 10_000;

@@ -55,7 +55,7 @@ fn draw_watch(draw: &mut Draw, model: &Model) -> Watch {
     }
 }
 
-/// The events of each watch, up to the current revision.
+/// Returns the events of each watch, up to the current revision.
 async fn deliver(wire: &Wire, watches: &[Watch]) -> Vec<Vec<WatchedEvent>> {
     let (sender, requests) = mpsc::unbounded_channel();
     let send = |request| sender.send(WatchRequest { request_union: Some(request) }).expect("the stream goes on");

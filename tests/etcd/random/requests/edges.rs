@@ -9,8 +9,8 @@ use detcd_sim_core::{
     world::seed::{Draw, Seed},
 };
 
-/// The scenario has no locks, whose keys would bring the total above twelve. Beyond that number, etcd returns keys with
-/// an equal sort target in no particular order.
+/// The scenario for these requests. It has no locks, because their keys would bring the total above twelve. With more
+/// than twelve keys, etcd returns keys that tie in the sort order in an arbitrary order.
 pub const SCENARIO: &str = "claim = 'All answer alike at the edges.'
 [workload]
 keys = 11

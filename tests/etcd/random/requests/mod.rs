@@ -29,7 +29,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// The scenario's workload determines which random requests are generated.
+    /// Creates a generator. The scenario's workload determines which random requests it generates.
     pub fn new(seed: Seed, scenario: &str) -> Requests {
         let options = Scenario::parse("the scenario", scenario).expect("it is valid").workload;
         Requests { seed, options, known: Known::default(), drawn: 0, edges: None, recreated: BTreeSet::new() }
@@ -121,8 +121,8 @@ fn can_be_compared(request: &Request, model: &Model) -> bool {
     }
 }
 
-/// The puts of a transaction that may follow a deletion of their key. etcd accepts them only if the deleted range has
-/// no end. `deleted` collects these ranges.
+/// Returns the puts of a transaction that may run after the same transaction has deleted their key. etcd accepts such a
+/// put only if the deleted range is open-ended. `deleted` collects these ranges.
 fn puts_of_deleted_keys<'a>(request: &'a Request, deleted: &mut Vec<&'a Keys>) -> Vec<&'a Put> {
     let mut puts = Vec::new();
     match request {

@@ -49,8 +49,8 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
 }
 
 impl Process {
-    /// Opens a simulated descriptor. Only `O_CLOEXEC` and `O_NONBLOCK` in `flags` have an effect, because all calls
-    /// that open a descriptor share these two.
+    /// Opens a simulated descriptor. Only `O_CLOEXEC` and `O_NONBLOCK` in `flags` have an effect, because these two
+    /// flags are common to all system calls that open a descriptor.
     pub fn open_simulated(&mut self, kind: Kind, flags: i32) -> Answer {
         let fd = self.pass_on_as(libc::SYS_eventfd2, [0, (flags & libc::O_CLOEXEC) as u64, 0, 0, 0, 0])?;
         self.files.add(fd as i32, kind, flags & libc::O_NONBLOCK != 0);

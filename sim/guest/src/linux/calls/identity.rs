@@ -1,4 +1,4 @@
-//! What a guest learns of itself and of its machine, which has two cores and 8 GiB.
+//! Answers the system calls with which a guest asks about itself and its machine. The machine has two cores and 8 GiB.
 use syscalls::Sysno;
 
 use super::Args;
@@ -10,8 +10,8 @@ use crate::linux::{
 /// The CPU affinity mask, with a bit for each core.
 const CORES: u64 = 0b11;
 const MEMORY_BYTES: u64 = 8 << 30;
-/// The most bytes that one call of `getrandom(2)` returns. The call may return less than was asked for, but some
-/// programs do not expect that below this size.
+/// The most bytes that one call of `getrandom(2)` returns. The system call is allowed to return fewer bytes than
+/// requested, but some programs do not expect that for requests below this size.
 const RANDOM_BYTES_MAX: u64 = 32 << 20;
 
 pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> {

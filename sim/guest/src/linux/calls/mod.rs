@@ -6,8 +6,8 @@
 //! - It fails as on a kernel that lacks it, because every program that makes it has a fallback.
 //! - It is not known here. That ends the guest.
 //!
-//! A call that has waited is answered anew from its beginning. So it must change nothing until it knows that it will
-//! not wait.
+//! After a system call has waited, its handler runs again from the beginning. A handler must therefore change nothing
+//! until it knows that the call will not wait.
 mod descriptors;
 mod futex;
 mod identity;

@@ -49,7 +49,7 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
     })
 }
 
-/// The rest of the path after this folder, including the slash.
+/// Returns the rest of the path after this folder, including the slash.
 fn below<'a>(path: &'a [u8], folder: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(folder).filter(|rest| matches!(rest, [] | [b'/', ..]))
 }

@@ -36,12 +36,12 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
 }
 
 impl Process {
-    /// The deadline for a timeout in milliseconds. A negative timeout means no deadline.
+    /// Returns the deadline for a timeout in milliseconds. A negative timeout means no deadline.
     fn after_ms(&mut self, ms: u64) -> Option<u64> {
         u64::try_from(ms as i32).ok().map(|ms| self.began_ns() + ms * 1_000_000)
     }
 
-    /// The events for which a descriptor is ready. A real file is always ready.
+    /// Returns the events for which a descriptor is ready. A real file is always ready.
     fn events_of(&self, fd: i32) -> u32 {
         self.files.get(fd).map_or(READABLE | WRITABLE, |file| file.readiness().events)
     }

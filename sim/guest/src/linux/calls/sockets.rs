@@ -183,7 +183,7 @@ impl Process {
     }
 }
 
-/// The direction of the timeout, if these arguments name `SO_RCVTIMEO` or `SO_SNDTIMEO`.
+/// Returns the direction of the timeout, if these arguments name `SO_RCVTIMEO` or `SO_SNDTIMEO`.
 fn timeout_of(args: Args) -> Option<Direction> {
     match (args[1] as i32, args[2] as i32) {
         (libc::SOL_SOCKET, libc::SO_RCVTIMEO) => Some(Direction::In),

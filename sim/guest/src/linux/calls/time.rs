@@ -8,7 +8,8 @@ use crate::linux::{
     process::{Process, SECOND_NS},
 };
 
-/// How much later than requested a sleep ends. This is Linux's default timer slack (`PR_SET_TIMERSLACK` in `prctl(2)`).
+/// The time by which a sleep lasts longer than requested. This is Linux's default timer slack (`PR_SET_TIMERSLACK` in
+/// `prctl(2)`).
 const TIMER_SLACK_NS: u64 = 50_000;
 /// The time for which a thread that yields lets others run. Without it, a loop that yields would make a million calls a
 /// second.

@@ -10,7 +10,7 @@ use crate::linux::{
     process::Process,
 };
 
-/// How much of a write is copied from the guest's memory at a time.
+/// The number of bytes of a write that are copied from the guest's memory at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The address and the length of each part of the guest's buffer.
@@ -160,8 +160,8 @@ impl Process {
         }
     }
 
-    /// Records a change of the descriptors if `file` is a pipe or an eventfd, because another thread of this guest may
-    /// be waiting for that read or write.
+    /// If `file` is a pipe or an eventfd, records that a descriptor has changed, because another thread of this guest
+    /// may be waiting for the read or write that has just happened.
     fn local_change(&mut self, file: &File) {
         if matches!(*file.kind.borrow(), Kind::Pipe(_) | Kind::Counter { .. }) {
             self.files.changed();

@@ -74,7 +74,7 @@ impl Interests {
         due.into_iter().map(report).collect()
     }
 
-    /// The readiness of the epoll instance itself.
+    /// Returns the readiness of the epoll instance itself.
     pub fn readiness(&self) -> Readiness {
         if self.is_asked.replace(true) {
             return Readiness { events: 0, edges: 0 };

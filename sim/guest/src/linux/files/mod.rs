@@ -3,8 +3,8 @@
 //! For each of them the real process holds a placeholder that is never read or written. So the kernel chooses the
 //! numbers, and `dup` and close-on-exec work as usual. A number that is not in this table is a real file.
 //!
-//! Nothing here waits. What cannot be done now fails with `EAGAIN`, and a caller that blocks tries again after the next
-//! change.
+//! No function in this module blocks. An operation that cannot be done now fails with `EAGAIN`, and a blocking system
+//! call retries it after the next change of a descriptor.
 mod epoll;
 mod lines;
 mod pipe;
@@ -36,7 +36,7 @@ pub struct Files {
     table: BTreeMap<i32, Rc<File>>,
     machine: Rc<dyn Machine>,
     changes: u64,
-    /// Signals that the network has activity for any socket.
+    /// Wakes the guest's task when any of its sockets has network activity.
     notifier: Arc<Notifier>,
     /// All sockets, including those whose descriptors were closed while a call waits for them.
     sockets: Vec<Weak<File>>,
@@ -119,7 +119,7 @@ impl Files {
         self.changed();
     }
 
-    /// A count of all events after which a descriptor may have become ready.
+    /// Returns the number of events so far that may have made a descriptor ready.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -128,7 +128,8 @@ impl Files {
         self.changes += 1;
     }
 
-    /// Takes in what has arrived from the network, and lets timers expire. The next network activity wakes this task.
+    /// Updates the sockets with what has arrived from the network, and expires the timers that are due. Registers
+    /// `task` to be woken by the next network activity.
     pub fn refresh(&mut self, now_ns: u64, task: &Waker) {
         if self.notifier.has_rung(task) {
             for file in self.sockets.iter().filter_map(Weak::upgrade) {
@@ -200,7 +201,7 @@ impl Kind {
         Ok(bytes.len())
     }
 
-    /// How many bytes a read would return now.
+    /// Returns the number of bytes that a read would return now.
     pub fn unread(&self) -> usize {
         match self {
             Kind::Pipe(pipe) => pipe.unread(),

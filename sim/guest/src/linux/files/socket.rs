@@ -25,7 +25,7 @@ use crate::{
     linux::answer::{Answer, errno},
 };
 
-/// How many bytes a socket reads ahead.
+/// The number of bytes that a socket reads ahead of the guest.
 const INBOX_BYTES: usize = 64 << 10;
 /// The constants below are the socket options that have an effect, or a default other than 0. Each is a pair of level
 /// and name.
@@ -42,7 +42,8 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Whether any socket has had activity since the last call.
+    /// Returns whether any socket has had activity since the last call. Registers `task` to be woken by the next
+    /// activity.
     pub fn has_rung(&self, task: &Waker) -> bool {
         self.task.register(task);
         self.has_rung.swap(false, Relaxed)
@@ -226,7 +227,7 @@ impl Socket {
         errno(libc::EINPROGRESS)
     }
 
-    /// The address of the other end, even if the connection has broken since.
+    /// Returns the address of the other end, even if the connection has broken since.
     pub fn remote(&self) -> SocketAddrV4 {
         self.peer
     }
@@ -364,7 +365,7 @@ impl Socket {
 }
 
 impl Connection {
-    /// Fills the inbox. Returns the error with which the connection has broken just now.
+    /// Reads from the network into the inbox. If this read finds the connection newly broken, returns the `errno`.
     fn receive(&mut self, cx: &mut Context<'_>) -> Option<i32> {
         let mut space = [mem::MaybeUninit::uninit(); 16 << 10];
         while !self.has_ended && self.inbox.len() < INBOX_BYTES {

@@ -171,7 +171,7 @@ struct WatchEvent {
 }
 
 impl Watch {
-    /// The changes that its events show, with their revisions.
+    /// Returns the key changes that this watch's events show, each with its revision.
     pub fn changes(self) -> impl Iterator<Item = (Change, i64)> {
         let events = self.responses.into_iter().flatten().flat_map(|response| response.events).flatten();
         events.map(|WatchEvent { r#type, key, value, revision }| {

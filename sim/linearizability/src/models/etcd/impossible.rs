@@ -25,8 +25,8 @@ pub fn impossible_answer(operations: &[&Operation<EtcdOp>]) -> Option<Impossible
     None
 }
 
-/// What the history has shown so far. When a method returns an error, its text says what was expected instead of the
-/// answer.
+/// The facts that the history's answers have established so far. When a method returns an error, its text says what was
+/// expected instead of the answer.
 #[derive(Default)]
 struct Known {
     /// The highest revision of an answer.

@@ -23,9 +23,9 @@ use crate::operation::{Effect, Impossible, Model, Operation};
 pub struct Etcd {
     writers: Writers,
     has_versions: bool,
-    /// The lowest revision at which a compaction must have happened, judging by the "already compacted" errors that no
-    /// earlier answered compaction explains. A compaction without an answer is worth trying only at this revision or
-    /// above.
+    /// The lowest revision at which a compaction without an answer must have happened. It is derived from the "already
+    /// compacted" errors that no earlier successful compaction explains. The search tries a compaction without an
+    /// answer only at this revision or above.
     unexplained_compaction: Option<i64>,
 }
 
@@ -140,8 +140,8 @@ impl Etcd {
         Found { keys: shown.collect(), count: all.count(), deleted: 0 }
     }
 
-    /// Whether it is worth trying to let a request without an answer take effect now. That is the case only if it could
-    /// explain some answer.
+    /// Returns whether the search should try to apply a request without an answer in this state. It should only if the
+    /// request could explain some answer in the history.
     fn is_useful(&self, state: &EtcdState, request: &Request) -> bool {
         if let Request::Compact(revision) = request {
             return self.unexplained_compaction.is_some_and(|unexplained| unexplained <= *revision);

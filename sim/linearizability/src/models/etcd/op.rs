@@ -1,4 +1,4 @@
-//! The requests and answers that etcd's robustness tests record, and their words.
+//! Defines the requests and answers that etcd's robustness tests record, and how they are displayed.
 use std::{
     fmt::{self, Display, Formatter},
     sync::Arc,
@@ -114,13 +114,13 @@ impl EtcdOp {
         }
     }
 
-    /// The store's revision just before this operation, judging by its answer. That is the latest revision at which it
-    /// can have begun to execute.
+    /// Returns the store's revision just before this operation, judging by its answer. That is the latest revision at
+    /// which it can have begun to execute.
     pub fn revision_before(&self) -> Option<i64> {
         Some(self.revision()? - i64::from(self.changes().next().is_some()))
     }
 
-    /// The actions of both branches.
+    /// Returns the actions of both branches of a transaction.
     pub fn actions(&self) -> impl Iterator<Item = &Action> {
         let branches: [&[Action]; 2] = match &self.request {
             Request::Txn { success, failure, .. } => [success, failure],
@@ -129,7 +129,7 @@ impl EtcdOp {
         branches.into_iter().flatten()
     }
 
-    /// What a transaction has changed, by its answer.
+    /// Returns the changes that a transaction has made, judging by its answer.
     pub fn changes(&self) -> impl Iterator<Item = Change> {
         let (branch, results): (&[Action], &[Found]) = match (&self.request, &self.reply) {
             (Request::Txn { failure, .. }, Some(Reply::At { failed: true, results, .. })) => (failure, results),
@@ -139,13 +139,13 @@ impl EtcdOp {
         branch.iter().zip(results).filter_map(|(action, found)| action.change(|_| found.deleted > 0))
     }
 
-    /// The keys in the answer.
+    /// Returns the keys in the answer.
     pub fn found(&self) -> impl Iterator<Item = &KeyValue> {
         let results: &[Found] = if let Some(Reply::At { results, .. }) = &self.reply { results } else { &[] };
         results.iter().flat_map(|found| &found.keys)
     }
 
-    /// Whether this is a read at an earlier revision than the store's revision in its answer.
+    /// Returns whether this is a read at an earlier revision than the store's revision in its answer.
     pub fn reads_the_past(&self) -> bool {
         let asked = if let Request::Range { revision, .. } = self.request { revision } else { 0 };
         self.revision().is_some_and(|present| (1..present).contains(&asked))

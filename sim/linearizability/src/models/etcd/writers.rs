@@ -1,4 +1,4 @@
-//! What the answers of a history tell of the write that made each revision.
+//! Works out from the answers of a history which write made each revision.
 //!
 //! A report may have hundreds of writes without an answer, and any of them could have made any revision. But an answer
 //! that shows a key with the revision of its last change has named the write of that revision. If the history is
@@ -9,10 +9,10 @@ use super::op::{Change, EtcdOp};
 
 #[derive(Default)]
 pub struct Writers {
-    /// The changes that each revision is said to have made.
+    /// For each revision, the changes that it has made according to the answers and hints.
     changes: BTreeMap<i64, Vec<Change>>,
-    /// The revisions that each put is said to have made. A put is listed only if no other operation puts the same value
-    /// to the same key.
+    /// For each put, the revisions that it has made according to the answers and hints. A put is listed only if no
+    /// other operation puts the same value to the same key.
     revisions: BTreeMap<Change, BTreeSet<i64>>,
 }
 
@@ -36,8 +36,8 @@ impl Writers {
         writers
     }
 
-    /// Whether a write with these changes may have made `revision`. If answers contradict each other about a revision,
-    /// any of them is accepted here, so that the search later fails at one of those answers.
+    /// Returns whether a write with these changes may have made `revision`. If answers contradict each other about a
+    /// revision, any of them is accepted here, so that the search later fails at one of those answers.
     pub fn allow(&self, changes: &[Change], revision: i64) -> bool {
         let fits = |change| self.revisions.get(change).is_none_or(|revisions| revisions.contains(&revision));
         self.changes.get(&revision).is_none_or(|said| changes.iter().any(|change| said.contains(change)))
@@ -45,7 +45,7 @@ impl Writers {
     }
 }
 
-/// The changes that an answer shows, with their revisions.
+/// Returns the changes that an answer shows, with their revisions.
 pub fn said_by(op: &EtcdOp) -> impl Iterator<Item = (Change, i64)> {
     let read = op.found().filter_map(|found| Some(((found.key.clone(), Some(found.value.clone()?)), found.modified)));
     read.chain(op.changes().filter_map(|change| Some((change, op.revision()?))))
