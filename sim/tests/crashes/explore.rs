@@ -47,7 +47,7 @@ pub struct Counts {
     pub crash_points: u64,
     /// Outcomes of power losses, over all crash points.
     pub power_losses: u64,
-    /// Different disks from which a member started.
+    /// The number of distinct disk images from which a member was started.
     pub disks: u64,
     pub starts: u64,
     /// Different disks from which a member continued.

@@ -109,7 +109,8 @@ fn the_backend_equals_the_replayed_log() {
         let everything = KeyRange { start: b"\0"[..].into(), end: RangeEnd::Unbounded };
         for revision in first.0..=last.0 {
             let options = RangeOptions { revision: Revision(revision), ..RangeOptions::default() };
-            // The comparison leaves out the links between versions, because those to compacted versions differ.
+            // Compare the records as protobuf messages, which omit each record's link to the key's previous version. If
+            // that version was compacted, the link can differ between the two stores.
             let read = |state_machine: &StateMachine| {
                 let result =
                     state_machine.store.range(&everything, &options).expect("a revision that is not compacted");

@@ -76,8 +76,9 @@ fn has_accepted(peer: &Peer) -> bool {
     !peer.gone.load(Relaxed) && peer.incoming.since.lock().is_some()
 }
 
-/// Sends what is queued for the peer, until the peer connects or a request fails. Sets `has_sent` once a message has
-/// been delivered.
+/// Sends each message that is queued for the peer as a `POST /raft` request. Stops when the peer opens a stream that
+/// takes over, when the peer is removed or the stream from it closes, or when a request fails. Sets `has_sent`
+/// once a message has been delivered.
 async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mut bool) -> Result<(), SendError> {
     let url = peer.url(attempt);
     let Some((address, _)) = parse_url(&url) else { return Err(SendError::Url(url)) };

@@ -47,7 +47,7 @@ pub const MIGRATE: Command = command(
     switch("force", "set the target version even if this tool does not know it"),
 ]);
 
-/// The `db` of a stopped member. This value holds locks that keep the member from starting while it exists.
+/// The `db` of a stopped member. Until this value is dropped, its locks keep the member from starting.
 struct Stopped {
     backend: Backend,
     rows: Rows,

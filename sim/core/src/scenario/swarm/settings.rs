@@ -40,8 +40,8 @@ pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     MemberOptions { fields, computation_us }
 }
 
-/// Picks the limits. Each of [`SMALL_LIMITS`] is small with the probability `small_percent`, so that little data
-/// reaches it. The timeouts are in the same proportion to the election timeout as by default.
+/// Picks the limits. Each of [`SMALL_LIMITS`] is lowered with the probability `small_percent`, so that even a small
+/// workload hits it. The timeouts are in the same proportion to the election timeout as by default.
 pub fn limits(
     draw: &mut Draw,
     Election(ms): Election,
