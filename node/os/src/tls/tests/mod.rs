@@ -85,7 +85,7 @@ async fn listen(tls: &Tls, role: ConnectionKind, bounds: Bounds) -> (Handshakes,
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     // This leaves room for 32 peers.
-    let listener = ConnectionLimit::for_files(256).apply(role, Acceptor::Tcp(listener));
+    let listener = ConnectionLimit::for_files(512).apply(role, Acceptor::Tcp(listener));
     (Handshakes::new(listener, tls, role, true, bounds).unwrap(), address)
 }
 
@@ -333,7 +333,7 @@ async fn idle_handshakes_do_not_keep_others_out() {
     // The oldest handshakes are also canceled if idle ones have taken all permits for connections.
     let bounds = Bounds { in_progress: 100, share: Duration::from_millis(20), time: 2 * TEST_TIMEOUT };
     let address = echo(&load(), ConnectionKind::Peer, bounds).await;
-    let _idle = idle_connections(50, address).await;
+    let _idle = idle_connections(90, address).await;
     connect(load(), address).await.unwrap();
 
     // A handshake also ends at its time limit.
