@@ -70,14 +70,15 @@ fn needs_requests(peer: &Peer) -> bool {
     has_accepted(peer) && peer.outgoing.connections_if_none_is_open().is_some()
 }
 
-/// Whether this member receives from the peer. Only then may it send, because that shows that the two have compared
-/// their data directories, and that this member's is not an older copy.
+/// Returns whether the stream from the peer is up. This member may send only while it is, because an open stream proves
+/// that the two members have compared their data directories, and that this member's directory is not an older copy.
 fn has_accepted(peer: &Peer) -> bool {
     !peer.gone.load(Relaxed) && peer.incoming.since.lock().is_some()
 }
 
-/// Sends what is queued for the peer, until the peer connects or a request fails. Sets `has_sent` once a message has
-/// been delivered.
+/// Sends each message that is queued for the peer as a `POST /raft` request. Stops when the peer opens a stream that
+/// takes over, when the peer is removed or the stream from it closes, or when a request fails. Sets `has_sent`
+/// once a message has been delivered.
 async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mut bool) -> Result<(), SendError> {
     let url = peer.url(attempt);
     let Some((address, _)) = parse_url(&url) else { return Err(SendError::Url(url)) };
