@@ -81,7 +81,7 @@ fn a_mistyped_name_gets_the_nearest_one() {
 fn a_sweep_takes_a_family_or_a_folder() {
     let output = cargo_sim(&["sweep", "lease", "scenarios/clock", "--seeds", "1..1", "--inject-bug", "panic"]);
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.starts_with("runs       3: "), "{text}");
+    assert!(text.starts_with("runs       4: "), "{text}");
 }
 
 #[test]
