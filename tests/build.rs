@@ -43,7 +43,7 @@ const BY_HAND: &[&str] = &[
 
 fn main() -> Result<(), Box<dyn Error>> {
     let tests = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?);
-    probes::set_cfgs(&tests);
+    probes::set_cfgs();
     let proto = tests.join("../node/proto");
     println!("cargo::rerun-if-changed={}", proto.display());
     let out = PathBuf::from(env::var("OUT_DIR")?);

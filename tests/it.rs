@@ -2,4 +2,5 @@
 //! folder.
 mod daemon;
 mod etcd;
+mod sim;
 mod tidy;

@@ -1,11 +1,11 @@
-//! Finds out at build time what this machine lacks, because a test can only be marked as ignored at build time.
+//! Decides at build time which tests run, because a test can only be marked as ignored at build time.
 //!
-//! Each thing that is missing sets a `cfg`, for `#[cfg_attr(no_etcd, ignore = "...")]`. None is set if `CI` is `true`:
-//! there a test that cannot run fails.
+//! Each thing that this machine lacks sets a `cfg`, for `#[cfg_attr(no_curl, ignore = "...")]`. The `cfg` named `quick`
+//! leaves out the tests that take long or need etcd. It is set unless `DETCD_ALL_TESTS` is `true`, as under
+//! `cargo xtask test`. No `cfg` is set if `CI` is `true`: there a test that cannot run fails.
 use std::{
     env,
     fs::File,
-    path::Path,
     process::{Command, Stdio},
 };
 
@@ -21,7 +21,8 @@ const SCRIPTS: [(&str, &str); 8] = [
     ("no_openssl", "openssl req -help 2>&1 | grep -e -CAkey"),
 ];
 
-pub fn set_cfgs(tests: &Path) {
+pub fn set_cfgs() {
+    println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
     println!("cargo::rerun-if-env-changed=CI");
     let is_ci = env::var("CI").as_deref() == Ok("true");
     let set_unless = |cfg: &str, is_there: &dyn Fn() -> bool| {
@@ -30,26 +31,11 @@ pub fn set_cfgs(tests: &Path) {
             println!("cargo::rustc-cfg={cfg}");
         }
     };
-    set_unless("no_etcd", &|| has_etcd(tests));
+    set_unless("quick", &|| env::var("DETCD_ALL_TESTS").as_deref() == Ok("true"));
     set_unless("no_ptrace", &may_change_memory_of_child);
     for (cfg, script) in SCRIPTS {
         set_unless(cfg, &|| Command::new("sh").args(["-c", script]).output().is_ok_and(|ran| ran.status.success()));
     }
-}
-
-/// Returns whether the reference etcd is installed. CI does not call this, so that building etcd there does not make
-/// cargo rebuild the tests.
-fn has_etcd(tests: &Path) -> bool {
-    println!("cargo::rerun-if-env-changed=DETCD_REFERENCE_ETCD");
-    // If the user has named a directory, it must contain etcd, so the tests are not ignored.
-    if env::var_os("DETCD_REFERENCE_ETCD").is_some() {
-        return true;
-    }
-    // Watch the parent of `bin`, because cargo reruns a build script on every build while a watched path does not
-    // exist.
-    let installer = tests.join("reference-etcd");
-    println!("cargo::rerun-if-changed={}", installer.display());
-    ["3.5", "3.6"].iter().all(|release| installer.join("bin").join(release).is_dir())
 }
 
 fn may_change_memory_of_child() -> bool {

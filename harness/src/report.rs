@@ -4,11 +4,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use detcd_sim_core::{
-    history::Event,
-    report,
-    report::{RunResult, Summary},
-};
+use detcd_history::Event;
+use detcd_sim_core::report::{self, RunResult, Summary};
 
 use crate::{
     environment::{self, Replay},

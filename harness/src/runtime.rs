@@ -13,7 +13,8 @@ use std::{
 };
 
 use detcd_node::runtime::host::Io;
-use detcd_sim_core::{monitor::watchdog, world::executor::SimTime};
+use detcd_sim_core::monitor::watchdog;
+use detcd_world::executor::SimTime;
 use futures::{future::LocalBoxFuture, task::AtomicWaker};
 use parking_lot::Mutex;
 use tokio::{

@@ -1,12 +1,9 @@
 //! Removes faults from a failed run for as long as the run still fails in the same way.
 use std::time::{Duration, Instant};
 
+use detcd_history::failure::Failure;
 use detcd_sim_core::{
-    engine::{
-        runner,
-        runner::{Plan, Run},
-    },
-    history::failure::Failure,
+    engine::runner::{self, Plan, Run},
     report::{delta_debugging::minimise, repro::Repro, symptom::symptoms},
 };
 

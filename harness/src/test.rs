@@ -21,8 +21,8 @@ use detcd_sim_core::{
     programs::Stop,
     report::{repro::idle_faults, symptom::symptoms},
     scenario::{Scenario, schedule::Schedule},
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 use tokio::runtime::Handle;
 
 use crate::{

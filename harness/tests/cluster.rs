@@ -145,7 +145,7 @@ fn real_time_does_not_matter() {
 
 #[test]
 fn the_same_seed_gives_the_same_run_in_another_process() {
-    const NAME: &str = "the_same_seed_gives_the_same_run_in_another_process";
+    const NAME: &str = "cluster::the_same_seed_gives_the_same_run_in_another_process";
     const OTHER: &str = "DETCD_TEST_OTHER_PROCESS";
     let failure = Test::default().seeds(5..=5).failure(|world| async move {
         world.start("counter", count);
@@ -199,7 +199,7 @@ fn a_failure_shows_the_calls_that_led_to_it() {
 
 #[test]
 fn faults_that_a_failure_does_not_need_are_left_out() {
-    const NAME: &str = "faults_that_a_failure_does_not_need_are_left_out";
+    const NAME: &str = "cluster::faults_that_a_failure_does_not_need_are_left_out";
     let faults = "run_ms = 30_000
         faults = [
             { kind = 'pause', on = 'any', every_ms = 2_000, duration_ms = 500 },

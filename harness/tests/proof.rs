@@ -152,7 +152,7 @@ fn a_test_with_one_seed_needs_its_checks_and_faults_too() {
 
 #[test]
 fn a_run_that_the_environment_picks_only_warns() {
-    const NAME: &str = "a_run_that_the_environment_picks_only_warns";
+    const NAME: &str = "proof::a_run_that_the_environment_picks_only_warns";
     if env::var_os("DETCD_SEED").is_some() {
         return test().run(|world| async move { drop(world.fenced("file")) });
     }

@@ -89,7 +89,7 @@ fn a_thread_without_a_name_repeats_its_run_itself() {
 
 #[test]
 fn the_command_for_a_run_from_a_file_names_the_file() {
-    const NAME: &str = "the_command_for_a_run_from_a_file_names_the_file";
+    const NAME: &str = "repetition::the_command_for_a_run_from_a_file_names_the_file";
     let needless = "faults = [{ kind = 'pause', on = 'n1', at_ms = [1_000], duration_ms = 100 }]";
     let report = Test::default().scenario(needless).failure(fail).unwrap().to_string();
     assert!(report.contains("again     the same run alone in a new process"), "{report}");

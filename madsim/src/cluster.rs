@@ -53,7 +53,7 @@ async fn run_process(config: Config, disk: MemoryDisk) {
     let name = config.name.clone();
     let host = host::new(&config, disk);
     let stop = Box::pin(async { drop(madsim::signal::ctrl_c().await) });
-    match detcd_node::run_with(config, host, stop, |replica| Box::new(replica)).await {
+    match detcd_node::run_with(config, host, stop, Box::new(|replica| Box::new(replica))).await {
         ExitReason::Stopped | ExitReason::Failed(Failure::Removed { .. }) => free_ports(),
         ExitReason::Failed(failure) => panic!("{name} has failed: {failure}"),
         ExitReason::Repair => unreachable!("automatic repairs are off"),

@@ -33,4 +33,4 @@ pub mod upkeep;
 
 pub use detcd_core::{event, proto};
 pub use metrics::GRPC_CODES;
-pub use run::{Stop, run_with};
+pub use run::{Stop, Wrap, run_with};

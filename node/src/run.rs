@@ -10,7 +10,7 @@ use detcd_core::{
 };
 use futures::{
     FutureExt,
-    future::{Either, join, select},
+    future::{Either, LocalBoxFuture, join, select},
 };
 use tokio::sync::Notify;
 
@@ -49,14 +49,17 @@ use crate::{
 /// Resolves when the node is to stop cleanly.
 pub type Stop = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs a node until it is stopped or cannot go on. `wrap` may put something around the replica. Tests inject bugs in
-/// this way.
-pub async fn run_with(
-    config: Config,
-    host: Host,
-    stop: Stop,
-    wrap: impl FnOnce(Replica) -> Box<dyn Step>,
-) -> ExitReason {
+/// May put something around the replica. Tests inject bugs in this way.
+pub type Wrap<'a> = Box<dyn FnOnce(Replica) -> Box<dyn Step> + 'a>;
+
+/// Runs a node until it is stopped or cannot go on.
+///
+/// The future is boxed, because the code of an `async fn` is compiled again in each crate that awaits it.
+pub fn run_with(config: Config, host: Host, stop: Stop, wrap: Wrap<'_>) -> LocalBoxFuture<'_, ExitReason> {
+    Box::pin(run(config, host, stop, wrap))
+}
+
+async fn run(config: Config, host: Host, stop: Stop, wrap: Wrap<'_>) -> ExitReason {
     // A member may be stopped while it reads its log or looks for its cluster.
     let stop = stop.shared();
     let Started { mut driver, handle, shutdown } = match select(pin!(start(&config, &host, wrap)), stop.clone()).await {
@@ -113,7 +116,7 @@ struct Started {
     shutdown: ShutdownSender,
 }
 
-async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<dyn Step>) -> Result<Started, Failure> {
+async fn start(config: &Config, host: &Host, wrap: Wrap<'_>) -> Result<Started, Failure> {
     let clients = listen_for_clients(config, host).await?;
     let observers = listen(host, "--listen-metrics-urls", &config.listen_metrics_urls).await?;
     let mut peers = listen(host, "--listen-peer-urls", &config.listen_peer_urls).await?;

@@ -5,7 +5,7 @@
 //! - `wire` does so too, and compares the answers without decoding them.
 //! - `settings` and `installations` start both in the same way.
 //! - `files`, `takeover` and `mixed` give one server the files or the messages of the other.
-//! - `needs` checks that a test counts as ignored if etcd is missing.
+//! - `needs` checks that a plain `cargo test` ignores each test that needs etcd.
 mod api;
 mod etcdctl;
 mod files;

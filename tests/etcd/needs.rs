@@ -1,5 +1,4 @@
-//! A test that cannot run on this machine counts as ignored, never as passed. `tests/probes.rs` finds out what is
-//! missing.
+//! A plain `cargo test` must pass without etcd, so it ignores each test that needs etcd (see `tests/probes.rs`).
 use regex::Regex;
 use std::{
     fs,
@@ -68,8 +67,7 @@ fn calls(caller: &Function, callee: &Function, all: &[Function]) -> bool {
     is_by_type || is_plain && (caller.file == callee.file || callee.is_shared && !is_hidden())
 }
 
-/// Returns the tests that use etcd, directly or through other functions, but are not marked as ignored when etcd is
-/// missing.
+/// Returns the tests that use etcd, directly or through other functions, but that a plain `cargo test` would run.
 fn unmarked(all: &[Function]) -> Vec<String> {
     let (mut users, mut others): (Vec<_>, Vec<_>) = all.iter().partition(|function| function.body.contains(FINDS_ETCD));
     let is_test = |function: &Function| function.attributes.contains("#[test]");
@@ -80,7 +78,7 @@ fn unmarked(all: &[Function]) -> Vec<String> {
         }
         next += 1;
     }
-    let is_marked = |test: &Function| ["no_etcd", "#[ignore"].iter().any(|mark| test.attributes.contains(mark));
+    let is_marked = |test: &Function| ["quick", "#[ignore"].iter().any(|mark| test.attributes.contains(mark));
     users.retain(|function| is_test(function) && !is_marked(function));
     users.iter().map(|test| format!("{}: {}", test.file.display(), test.name)).collect()
 }
@@ -89,10 +87,10 @@ fn unmarked(all: &[Function]) -> Vec<String> {
 #[test]
 fn every_test_that_uses_etcd_is_ignored_without_it() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let all: Vec<_> = ["daemon", "etcd"].iter().flat_map(|dir| functions_below(&tests.join(dir))).collect();
+    let all: Vec<_> = ["daemon", "etcd", "sim"].iter().flat_map(|dir| functions_below(&tests.join(dir))).collect();
     assert!(all.iter().any(|function| function.body.contains(FINDS_ETCD)), "no test calls {FINDS_ETCD}");
     let unmarked = unmarked(&all).join("\n");
-    let mark = r#"#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]"#;
+    let mark = r#"#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]"#;
     assert!(unmarked.is_empty(), "put {mark} before these tests:\n{unmarked}");
 }
 
@@ -100,7 +98,7 @@ fn every_test_that_uses_etcd_is_ignored_without_it() {
 fn a_use_of_etcd_is_found_through_other_functions() {
     let text = format!(
         "fn etcd() {{\n    {FINDS_ETCD};\n}}\nfn start() {{\n    etcd();\n}}\n#[test]\nfn a() {{\n    start();\n}}\n\
-         #[test]\n#[cfg_attr(no_etcd, ignore)]\nfn b() {{\n    start();\n}}\n#[test]\nfn c() {{\n    restart();\n}}\n"
+         #[test]\n#[cfg_attr(quick, ignore)]\nfn b() {{\n    start();\n}}\n#[test]\nfn c() {{\n    restart();\n}}\n"
     );
     assert_eq!(unmarked(&functions(Path::new("x.rs"), &text)), ["x.rs: a"]);
 }

@@ -48,13 +48,13 @@ const GONE_BOUND: Duration = Duration::from_secs(30);
 const TOOL_BOUND: Duration = Duration::from_secs(30);
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_35_over_tls() {
     compare(Ctl::V35);
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_36_over_tls() {
     compare(Ctl::V36);
 }

@@ -117,7 +117,7 @@ pub struct ReferenceEtcd {
 }
 
 impl ReferenceEtcd {
-    /// Finds the releases, and builds the daemon. A test that calls this needs `#[cfg_attr(no_etcd, ignore = "...")]`.
+    /// Finds the releases, and builds the daemon. A test that calls this needs `#[cfg_attr(quick, ignore = "...")]`.
     ///
     /// # Panics
     /// Panics if a release is missing.

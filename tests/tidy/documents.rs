@@ -17,7 +17,7 @@ const LISTS: [&str; 2] = ["docs/SUMMARY.md", "docs/README.md"];
 /// Old paths of pages that have moved. Files of earlier releases name these paths, so each must remain as a pointer to
 /// the page's new place.
 const MOVED: [&str; 1] = ["docs/operations.md"];
-const CHECKERS: &str = "sim/core/src/checkers/";
+const CHECKERS: &str = "sim/oracle/src/checkers/";
 
 static LINK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\]\(([^()\s]+)\)").expect("a valid pattern"));
 static QUOTED: LazyLock<Regex> = LazyLock::new(|| Regex::new("`([^`]+)`").expect("a valid pattern"));
@@ -146,7 +146,7 @@ fn without_fences(text: &str) -> String {
 /// A guarantee is a section `## 1. Title` with list items of code spans:
 ///
 /// ```text
-/// - Checked by: `durability`             names of checkers in sim/core/src/checkers/
+/// - Checked by: `durability`             names of checkers in sim/oracle/src/checkers/
 /// - Attacked by: `crash/torn-tail`       scenarios/crash/torn-tail.toml
 /// - Kept by: `node/src/storage/wal/mod.rs`   files or directories
 /// ```
@@ -272,11 +272,13 @@ mod tests {
     #[test]
     fn mistakes_in_the_guarantees_are_found() {
         let scenario = ("scenarios/crash/torn.toml", "");
-        let watch =
-            ("sim/core/src/checkers/watch.rs", "fn name(&self) -> &'static str {\n    \"watch\"\n}\nfn f() { \"x\" }");
-        let list = ("sim/core/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
+        let watch = (
+            "sim/oracle/src/checkers/watch.rs",
+            "fn name(&self) -> &'static str {\n    \"watch\"\n}\nfn f() { \"x\" }",
+        );
+        let list = ("sim/oracle/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
         let right = "## 1. A title\n- Checked by: `watch`,\n  `durability`, `recovery`\n- Attacked by: `crash/torn`\n\
-             - Kept by: `sim/core/src`, `sim/core/src/checkers/watch.rs`\n";
+             - Kept by: `sim/core/src`, `sim/oracle/src/checkers/watch.rs`\n";
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, right)], &[]);
         let wrong = "## 1. A title\n- Checked by: `watch`, `watcher`\n- Attacked by: `crash/tear`\n\
              - Kept by: `sim/source`\n\n## 2. Another\n- Checked by: `recovery`\n";
@@ -284,7 +286,7 @@ mod tests {
             "docs/reference/guarantees.md:2: no checker has the name watcher",
             "docs/reference/guarantees.md:3: there is no scenarios/crash/tear.toml",
             "docs/reference/guarantees.md:4: there is no sim/source",
-            "sim/core/src/checkers/mod.rs:1: checker durability guards nothing in docs/reference/guarantees.md",
+            "sim/oracle/src/checkers/mod.rs:1: checker durability guards nothing in docs/reference/guarantees.md",
         ];
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, wrong)], &expected);
         let missing = ["docs/reference/guarantees.md:1: the file is missing: it lists what the store guarantees"];

@@ -17,7 +17,7 @@ const LINE_COLUMNS_MAX: usize = 120;
 const FUNCTION_LINES_MAX: usize = 70;
 const FOLDER_ENTRIES_MAX: usize = 15;
 /// These folders may exceed the limit on entries, because all their entries are of one kind.
-const FOLDERS_OF_ONE_KIND: [&str; 3] = ["sim/core/src/checkers", "sim/core/src/faults", "sim/src/commands"];
+const FOLDERS_OF_ONE_KIND: [&str; 3] = ["sim/oracle/src/checkers", "sim/core/src/faults", "sim/src/commands"];
 
 /// Exceptions to the rules, each with its rule, file and reason. An exception that is no longer needed is itself an
 /// offence.

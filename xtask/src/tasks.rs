@@ -60,7 +60,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "test",
         script: "xtask/scripts/test",
-        summary: "Runs every test, including those that compare detcd with a real etcd",
+        summary: "Runs every test, including the long ones and those that compare detcd with a real etcd",
         takes: "25 min, the first time 45",
         programs: &["go", "python3"],
         also_needs: &["pip"],

@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use detcd_sim_core::world::{
+use detcd_world::{
     executor,
     seed::{ChaCha8Rng, Rng, Seed},
 };

@@ -14,13 +14,14 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::NodeNumber;
 use detcd_sim_core::{
     engine::runner::Inside,
     programs::capture::{Calls, Observed},
-    world::{
-        addresses::{CLIENT_PORT, NodeNumber, node_ip},
-        net::{ProcessNet, SimStream},
-    },
+};
+use detcd_world::{
+    addresses::{CLIENT_PORT, node_ip},
+    net::{ProcessNet, SimStream},
 };
 use hyper_util::rt::TokioIo;
 use tonic::transport::Channel;

@@ -1,11 +1,9 @@
 //! A test pauses, kills and disconnects the machines of members and of its own programs in the same way.
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
-use detcd_sim_core::{
-    history::{Event, ProgramEvent},
-    programs::{Guest, Pause},
-    world::{addresses::NodeNumber, cluster::PauseId, executor::Process},
-};
+use detcd_history::{Event, NodeNumber, ProgramEvent};
+use detcd_sim_core::programs::{Guest, Pause};
+use detcd_world::{cluster::PauseId, executor::Process};
 use parking_lot::Mutex;
 
 use super::World;

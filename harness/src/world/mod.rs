@@ -13,15 +13,15 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{ExitKind, NodeNumber, ProgramEvent};
 use detcd_sim_core::{
     engine::runner::Inside,
-    history::{ExitKind, ProgramEvent},
     programs::{Log, PROGRAMS_MAX, capture::Calls, checks},
-    world::{
-        addresses::{NodeNumber, client_ip, node_ip},
-        executor::Process,
-        seed::Seed,
-    },
+};
+use detcd_world::{
+    addresses::{client_ip, node_ip},
+    executor::Process,
+    seed::Seed,
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

@@ -153,7 +153,7 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64)
         Some(recordings) => recordings.wrap(replica),
         None => Box::new(replica),
     };
-    let reason = detcd_node::run_with(flags.config, host, Box::pin(stop), wrap).await;
+    let reason = detcd_node::run_with(flags.config, host, Box::pin(stop), Box::new(wrap)).await;
     if let (Some(recordings), ExitReason::Failed(failure)) = (recordings, &reason) {
         recordings.write_failure(failure.to_string());
     }

@@ -10,7 +10,7 @@ use detcd_core::{
     },
     types::{ClusterId, MemberId, Revision},
 };
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 use super::corruption::{
     ask, ask_others,
@@ -46,7 +46,11 @@ pub enum Finding {
 }
 
 /// Runs all checks. `memory_bytes` is the memory that the member may use, if that is known.
-pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> Vec<Finding> {
+pub fn check<'a>(config: &'a Config, host: &'a Host, memory_bytes: Option<u64>) -> BoxFuture<'a, Vec<Finding>> {
+    Box::pin(findings(config, host, memory_bytes))
+}
+
+async fn findings(config: &Config, host: &Host, memory_bytes: Option<u64>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if config.force_new_cluster {
         findings.push(Finding::Problem("--force-new-cluster would remove all other members; leave it out".to_owned()));

@@ -4,28 +4,26 @@
 //! in its place. At the end of each simulated day, the command counts tasks, files, bytes and log entries.
 use std::{fmt, sync::Arc, time::Duration};
 
+use detcd_history::NodeNumber;
 use detcd_node::{proto::etcdserverpb as pb, runtime::host::Net};
 use detcd_sim_core::{
     engine::{
-        injector,
-        injector::{Injector, InjectorOptions},
+        injector::{self, Injector, InjectorOptions},
         runner::cluster_options,
     },
-    history::NodeNumber,
     monitor::{memory, recorder::Recorder},
     scenario::{
         Scenario,
         schedule::{Schedule, Start},
     },
     workload::{Channel, Operator},
-    world::{
-        addresses::client_ip,
-        cluster::Cluster,
-        executor,
-        executor::{Executor, Process, SimTime},
-        preview_check::PreviewCheck,
-        seed::Seed,
-    },
+};
+use detcd_world::{
+    addresses::client_ip,
+    cluster::Cluster,
+    executor::{self, Executor, Process, SimTime},
+    preview_check::PreviewCheck,
+    seed::Seed,
 };
 use parking_lot::Mutex;
 

@@ -13,8 +13,8 @@ use detcd_sim_core::{
     injected_bugs::BugChoice,
     report::{Summary, program},
     scenario::{Scenario, schedule::Schedule},
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// The folder in which runs are saved.

@@ -7,15 +7,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use detcd_history::{Event, Nanos, Stamped, failure::Failure};
+use detcd_oracle::describe;
 use detcd_sim_core::{
-    describe,
     engine::runner::{Plan, Run},
-    history::{Event, Nanos, Stamped, failure::Failure},
     injected_bugs::BugChoice,
     report::{RunResult, repro::injected_fault, symptom::symptoms},
     scenario::schedule::Schedule,
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 
 use super::{
     common::{RunOptions, in_parallel, try_with},

@@ -8,13 +8,12 @@ use std::{
 };
 
 use clap::ValueEnum;
+use detcd_oracle::checkers::CHECKERS;
 use detcd_sim_core::{
-    checkers::CHECKERS,
     injected_bugs::{BugChoice, DETECTIONS, InjectedBug},
-    scenario,
-    scenario::{Scenario, schedule::Schedule},
-    world::seed::Seed,
+    scenario::{self, Scenario, schedule::Schedule},
 };
+use detcd_world::seed::Seed;
 
 use super::common::{child, in_parallel, parse_time, try_one, usage_error};
 

@@ -8,19 +8,18 @@ use std::{
     time::Instant,
 };
 
+use detcd_history::Stamped;
 use detcd_sim_core::{
     engine::{
-        repetition, runner,
-        runner::{Plan, Run},
+        repetition,
+        runner::{self, Plan, Run},
     },
     fields::spelling,
-    history::Stamped,
     monitor::watchdog,
-    report,
-    report::{RunResult, Summary, export, program},
+    report::{self, RunResult, Summary, export, program},
     scenario::schedule::Schedule,
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 
 use super::{

@@ -4,7 +4,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_sim_core::{engine::runner::Plan, report::program, scenario::schedule::Schedule, world::seed::Seed};
+use detcd_sim_core::{engine::runner::Plan, report::program, scenario::schedule::Schedule};
+use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
 
 use super::common::progress_bar;

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{Nanos, Stamped};
+use detcd_oracle::describe::names::Names;
 use detcd_sim_core::{
-    describe::names::Names,
     engine::runner,
-    history::{Nanos, Stamped},
     report::{moment::Moment, symptom::symptoms},
 };
 

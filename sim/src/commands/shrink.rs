@@ -14,9 +14,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use detcd_history::failure::Failed;
 use detcd_sim_core::{
-    engine::{runner, runner::Plan},
-    history::failure::Failed,
+    engine::runner::{self, Plan},
     injected_bugs::BugChoice,
     report::{Summary, delta_debugging::minimise, program, repro::Repro},
     scenario::Found,

@@ -9,13 +9,13 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use detcd_history::failure::{Failed, Failure};
 use detcd_sim_core::{
-    history::failure::{Failed, Failure},
     injected_bugs::BugChoice,
     report::{RunResult, Summary, program},
     scenario::built_in,
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
 
 use super::{

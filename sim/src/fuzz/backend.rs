@@ -13,7 +13,7 @@ use detcd_core::{
     },
     types::{Index, Revision, Term},
 };
-use detcd_sim_core::world::seed::Draw;
+use detcd_world::seed::Draw;
 
 use super::{Reader, mutate, requests};
 

@@ -13,7 +13,7 @@ use detcd_core::{
     types::{ClusterId, Index, MemberId, Term},
 };
 use detcd_node::storage::Replay;
-use detcd_sim_core::world::{forged_log::frames, seed::Draw};
+use detcd_world::{forged_log::frames, seed::Draw};
 use prost::Message;
 
 use super::{Reader, mutate, nested, requests};

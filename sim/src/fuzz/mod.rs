@@ -18,10 +18,8 @@ use std::{
     sync::LazyLock,
 };
 
-use detcd_sim_core::{
-    monitor::memory,
-    world::seed::{Draw, Seed},
-};
+use detcd_sim_core::monitor::memory;
+use detcd_world::seed::{Draw, Seed};
 
 /// A reader may allocate this many bytes, plus [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf
 /// reserves up to 10 MB for a length that a message only claims.

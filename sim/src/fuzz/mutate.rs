@@ -1,6 +1,6 @@
 //! Random changes of bytes.
 use detcd_core::proto::wire;
-use detcd_sim_core::world::seed::Draw;
+use detcd_world::seed::Draw;
 
 const NUMBERS: [u64; 12] = [0, 1, 2, 3, 0x7f, 0xff, 0xffff, 1 << 31, 1 << 32, (1 << 63) - 1, 1 << 63, u64::MAX];
 const WORDS: [&str; 20] = [

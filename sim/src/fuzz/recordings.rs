@@ -6,7 +6,7 @@ use detcd_core::{
     flight::{Bounds, Cause, Player, Tape},
     replica::Input,
 };
-use detcd_sim_core::world::seed::Draw;
+use detcd_world::seed::Draw;
 
 use super::{Reader, mutate, peers, requests};
 

@@ -1,20 +1,17 @@
 //! Injects the faults of a schedule into real processes, each as its [`Effect`] says.
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use detcd_history::{Event, NodeNumber, Text};
 use detcd_sim_core::{
-    engine::{
-        injector,
-        injector::{FaultStats, FaultStatsMap, RETRY},
-    },
+    engine::injector::{self, FaultStats, FaultStatsMap, RETRY},
     faults::{Effect, quorum::quorum_remains},
-    history::{Event, NodeNumber, Text},
     monitor::{
         recorder::Recorder,
         target::{Candidates, numbers},
     },
     scenario::schedule::{PlannedFault, Schedule},
-    world::{executor, executor::SimTime},
 };
+use detcd_world::executor::{self, SimTime};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 

@@ -1,14 +1,14 @@
 //! The members as guests, on the simulated network and clocks.
 use std::{collections::BTreeMap, io, path::Path};
 
+use detcd_history::{Event, ExitKind, NodeNumber};
 use detcd_sim_core::{
     faults::context::change_count,
-    history::{Event, ExitKind, NodeNumber},
     monitor::{recorder::Recorder, target::numbers},
     programs::{Guest, Pause, ProgramOptions, Programs},
     scenario::Cluster,
-    world::{addresses::node_ip, net::SimNet},
 };
+use detcd_world::{addresses::node_ip, net::SimNet};
 
 use super::members::{Members, flags, started};
 

@@ -2,13 +2,10 @@
 use std::{io, path::Path};
 
 use detcd_core::state_machine::membership::Member;
+use detcd_history::{Event, NodeNumber};
 use detcd_launcher::{Address, Addresses, Flags};
-use detcd_sim_core::{
-    history::{Event, NodeNumber},
-    monitor::target::numbers,
-    scenario::Cluster,
-    world::addresses::{client_url, peer_url},
-};
+use detcd_sim_core::{monitor::target::numbers, scenario::Cluster};
+use detcd_world::addresses::{client_url, peer_url};
 
 const TOKEN: &str = "real";
 /// The approximate size of a log entry. etcd's flags count entries where scenarios count bytes.

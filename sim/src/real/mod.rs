@@ -20,27 +20,25 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::{MemberId, Term},
 };
+use detcd_history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request};
 use detcd_node::runtime::host::Net;
+use detcd_oracle::checkers::{self, Checkers};
 use detcd_sim_core::{
-    checkers,
-    checkers::Checkers,
     engine::{
-        repetition, runner,
-        runner::{Plan, Run, Shared},
+        repetition,
+        runner::{self, Plan, Run, Shared},
     },
     faults::Effect,
-    history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request},
     monitor::{recorder::Recorder, target::numbers},
     programs::{PROGRAMS, PROGRAMS_MAX},
     scenario::{Recovers, Scenario, Timing, schedule::Schedule},
     workload::{Channel, Client, Common, End, Mix, SharedKnown, WatchClient, Wire, WorkloadOptions},
-    world::{
-        addresses::client_ip,
-        executor,
-        executor::{Pace, SimTime},
-        net::SimNet,
-        seed::Seed,
-    },
+};
+use detcd_world::{
+    addresses::client_ip,
+    executor::{self, Pace, SimTime},
+    net::SimNet,
+    seed::Seed,
 };
 use parking_lot::Mutex;
 

@@ -7,13 +7,13 @@ use std::{
     process::{Command, ExitStatus, Stdio},
 };
 
+use detcd_history::{Event, ExitKind, NodeNumber};
 use detcd_launcher::{Flags, Log, Process};
 use detcd_sim_core::{
-    history::{Event, ExitKind, NodeNumber},
     monitor::{recorder::Recorder, target::numbers},
     scenario::Cluster,
-    world::addresses::node_ip,
 };
+use detcd_world::addresses::node_ip;
 
 use super::members::{Members, flags, started};
 

@@ -5,7 +5,7 @@ use detcd_node::{
     config::parse_url,
     runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net},
 };
-use detcd_sim_core::world::{executor, executor::from_outside};
+use detcd_world::executor::{self, from_outside};
 use tokio::{
     io::{copy_bidirectional, duplex},
     net::TcpStream,

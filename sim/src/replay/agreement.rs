@@ -7,10 +7,8 @@
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
-use detcd_sim_core::{
-    checkers::{CHECKED, Checker, Finding, NOTHING, Violation},
-    history::{Event, NodeNumber, Stamped},
-};
+use detcd_history::{Event, NodeNumber, Stamped};
+use detcd_oracle::checkers::{CHECKED, Checker, Finding, NOTHING, Violation};
 
 #[derive(Default)]
 pub struct Agreement {
@@ -78,7 +76,7 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use detcd_core::types::{Digest, Index, RequestId, Revision, Term};
-    use detcd_sim_core::history::Nanos;
+    use detcd_history::Nanos;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use detcd_core::{
     state_machine::command::{Command, Header as CommandHeader, LoggedCommand},
     types::{Digest, MemberId},
 };
-use detcd_sim_core::history::NodeNumber;
+use detcd_history::NodeNumber;
 
 /// The most events in a chapter. A chapter is a stretch of events that begins with the member's state.
 const CHAPTER_EVENTS: usize = 60_000;

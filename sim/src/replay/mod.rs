@@ -14,11 +14,10 @@ mod timeline;
 use std::{fmt::Write, time::Duration};
 
 use detcd_core::flight::{Cause, Player};
+use detcd_history::{Nanos, Stamped};
+use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_sim_core::{
-    checkers,
-    checkers::{Checkers, Verdict},
     engine::runner::{Ops, Run},
-    history::{Nanos, Stamped},
     monitor::{coverage::Coverage, watchdog::Abort},
 };
 

@@ -12,9 +12,9 @@ use detcd_core::{
     event::{NodeEvent, Role},
     flight::Cause,
 };
+use detcd_history::{Grant, Keys, Put, Range, Request};
 use detcd_sim_core::{
-    history::{Grant, Keys, Put, Range, Request, from_command},
-    monitor::target::NODES_MAX,
+    monitor::{from_command, target::NODES_MAX},
     workload::PlannedCall,
 };
 

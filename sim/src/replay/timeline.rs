@@ -4,10 +4,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{event::NodeEvent, flight::Cause};
-use detcd_sim_core::{
-    describe,
-    history::{Event, ExitKind, Nanos, NodeNumber, Stamped, from_command},
-};
+use detcd_history::{Event, ExitKind, Nanos, NodeNumber, Stamped};
+use detcd_oracle::describe;
+use detcd_sim_core::monitor::from_command;
 
 use super::member::{Member, Seen};
 

@@ -1,14 +1,18 @@
 //! Answers the requests of the control port, as part of the simulation.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use detcd_history::NodeNumber;
+use detcd_oracle::checkers::{Verdict, Violation};
 use detcd_sim_core::{
-    checkers::{Verdict, Violation},
     engine::injector::{Injected, Injector, PATIENCE, fault_stats},
     fields::Span,
-    history::NodeNumber,
     monitor::recorder::Recorder,
     scenario::{FaultEntry, Scenario, Timing, schedule::Schedule},
-    world::{cluster::Cluster, executor, executor::sleep, seed::Seed},
+};
+use detcd_world::{
+    cluster::Cluster,
+    executor::{self, sleep},
+    seed::Seed,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};

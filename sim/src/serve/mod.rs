@@ -16,27 +16,24 @@ mod ports;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use detcd_history::{Event, ExitKind, NodeNumber, Phase};
 use detcd_node::runtime::host::{ConnectionKind, Net};
+use detcd_oracle::checkers::{self, Checkers};
 use detcd_sim_core::{
-    checkers,
-    checkers::Checkers,
     engine::{
         injector::{Injector, InjectorOptions},
-        runner,
-        runner::{Plan, Run, Shared},
+        runner::{self, Plan, Run, Shared},
     },
     faults,
-    history::{Event, ExitKind, NodeNumber, Phase},
     monitor::{recorder::Recorder, store_observer},
     scenario::{Expect, FaultEntry, Recovers, Scenario, schedule::Schedule},
     workload::{Common, End, Operator, SharedKnown, WorkloadOptions},
-    world::{
-        addresses::{client_ip, client_url},
-        cluster::{Cluster, ClusterOptions},
-        executor,
-        executor::{Pace, Process, SimTime, from_outside},
-        seed::Seed,
-    },
+};
+use detcd_world::{
+    addresses::{client_ip, client_url},
+    cluster::{Cluster, ClusterOptions},
+    executor::{self, Pace, Process, SimTime, from_outside},
+    seed::Seed,
 };
 use parking_lot::Mutex;
 use tokio::{

@@ -13,13 +13,13 @@ use detcd_core::{
     },
     types::{Index, LeaseId, MemberId, Millis, Term, Ticket, TraceId},
 };
+use detcd_history::NodeNumber;
 use detcd_node::driver::Step;
 use detcd_sim_core::{
     engine::batch_disk::{BatchDisk, Survivors},
-    history::NodeNumber,
     injected_bugs::{Broken, InjectedBug},
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Request, facts::Fact};

@@ -1,8 +1,8 @@
 //! The sums over many runs, and the runs that do not hold, grouped by what failed.
 use std::collections::BTreeMap;
 
+use detcd_history::failure::{Failure, UNDECIDED};
 use detcd_sim_core::{
-    history::failure::{Failure, UNDECIDED},
     monitor::coverage::Coverage,
     report::{RunResult, Summary},
 };
@@ -104,7 +104,7 @@ fn size(summary: &Summary) -> (u64, u64) {
 
 #[cfg(test)]
 mod tests {
-    use detcd_sim_core::history::failure::Failed;
+    use detcd_history::failure::Failed;
 
     use super::*;
 

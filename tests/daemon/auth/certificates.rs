@@ -12,7 +12,7 @@ use detcd_tests::support::{
 use serde_json::json;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_certificate_names_the_user_but_not_at_the_gateway() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare_tls(&detcd(), &Addresses::reserve_tls(3), &Certificates::make());

@@ -129,7 +129,7 @@ fn other_calls_overtake_a_flood_of_log_ins() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_member_that_was_down_when_authentication_was_enabled_sends_no_events_to_strangers() {
     let reference = ReferenceEtcd::find();
     let mut cluster = prepare(&detcd(), 3);

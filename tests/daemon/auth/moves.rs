@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 use std::{env, fs, path::Path};
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn users_move_from_etcd_35_and_back() {
     let reference = ReferenceEtcd::find();
     move_and_return(&reference, &reference.etcd_35(), &reference.etcd_35());
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn users_move_from_etcd_36_and_back() {
     let reference = ReferenceEtcd::find();
     move_and_return(&reference, &reference.etcd(), &reference.etcd());
@@ -105,7 +105,7 @@ fn check(reference: &ReferenceEtcd, cluster: &Cluster, users: &[&str], expected:
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_backup_has_the_users_whichever_server_saves_and_restores_it() {
     let reference = ReferenceEtcd::find();
     for (saver, restorer) in [(reference.etcd(), detcd()), (detcd(), reference.etcd())] {

@@ -39,7 +39,7 @@ fn start(binary: &Path, options: &str) -> Cluster {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_and_detcd_accept_the_tokens_of_each_other() {
     let reference = ReferenceEtcd::find();
     let check = |method: &str, algorithm| {

@@ -70,7 +70,7 @@ fn put_back(member: &Member) {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_last_directory_of_etcd_stays_if_the_others_begin_anew() {
     let Some(mut cluster) = prepare(&ReferenceEtcd::find().etcd()) else { return };
     cluster.start_all();

@@ -24,7 +24,7 @@ fn once(name: &str, args: &str, at_ms: u64) -> String {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn a_candidate_that_is_paused_past_its_lease_is_replaced() {
     let programs = etcdctl("a", "elect e A", "on_exit = 'stay'\nexit_codes = [1]")
         + &etcdctl("b", "elect e B", "count = 2\nstart_ms = 5_000");
@@ -39,7 +39,7 @@ fn a_candidate_that_is_paused_past_its_lease_is_replaced() {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn locks_and_elections_repeat_while_members_fail() {
     let may_end = "count = 2\non_exit = 'restart'\nexit_codes = [0, 1]";
     let programs = etcdctl("holder", "lock l --ttl=5", may_end) + &etcdctl("candidate", "elect e {name}", may_end);
@@ -51,7 +51,7 @@ fn locks_and_elections_repeat_while_members_fail() {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn a_watch_whose_member_falls_silent_hangs_unless_the_client_pings() {
     let run = |flags: &str| {
         // The watcher starts while only n1 is reachable, and n1 later hangs permanently.
@@ -74,7 +74,7 @@ fn a_watch_whose_member_falls_silent_hangs_unless_the_client_pings() {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn users_log_in() {
     let programs = [
         once("add", "user add root:secret", 2_500),
@@ -87,7 +87,7 @@ fn users_log_in() {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn guests_speak_tls_with_each_other() {
     let certificates = Certificates::make();
     let member = &certificates.member;
@@ -114,7 +114,7 @@ fn guests_speak_tls_with_each_other() {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn a_run_of_real_etcd_repeats_and_shows_its_bug_in_transactions() {
     let etcd = ReferenceEtcd::find().etcd();
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/etcd-18667.toml");

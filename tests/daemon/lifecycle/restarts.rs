@@ -14,14 +14,14 @@ const MEMBERS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(2);
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn no_call_fails_while_members_are_restarted() {
     restart_under_load(100, None);
 }
 
 /// A restarted member knows no simple tokens, so the clients log in again.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn no_call_of_a_user_fails_while_members_are_restarted() {
     restart_under_load(10, Some("root:secret"));
 }

@@ -122,7 +122,7 @@ fn version_is_printed_in_etcds_format() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn http_responses_equal_etcds() {
     let reference = ReferenceEtcd::find();
     let requests = [
@@ -250,7 +250,7 @@ fn large_requests_are_served_if_the_operator_allows_them() {
 
 /// etcdctl 3.6 sends the socket's path as the `:authority` of its requests, although that is not a valid host name.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_reaches_it_by_a_unix_socket() {
     let reference = ReferenceEtcd::find();
     let directory = files::temp_dir();
@@ -393,7 +393,7 @@ fn a_watch_that_needs_a_leader_ends_when_there_is_none() {
 /// If the watch failed instead of waiting for the first leader, a member's restart would end the watches of
 /// kube-apiserver.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&binaries::detcd(), &Addresses::reserve(3));

@@ -286,7 +286,7 @@ fn a_corrupt_length_of_a_record() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn data_that_needs_features_which_detcd_lacks() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {

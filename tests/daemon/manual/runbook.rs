@@ -44,8 +44,8 @@ fn script(runbook: &Path, home: &Path, tasks: &[Task]) -> String {
 
 #[test]
 #[cfg_attr(
-    any(no_etcd, no_namespaces, no_veth, no_openssl),
-    ignore = "needs etcd (run tests/reference-etcd/build.sh), user namespaces, ip with veth, and OpenSSL 3"
+    any(quick, no_namespaces, no_veth, no_openssl),
+    ignore = "needs etcd (run cargo xtask test), user namespaces, ip with veth, and OpenSSL 3"
 )]
 fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
     if etcd_is_under_test() {

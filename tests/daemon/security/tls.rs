@@ -21,7 +21,7 @@ const JOIN_TIME: Duration = Duration::from_secs(5);
 const BIG: usize = 1 << 20;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn large_values_are_replicated() {
     let reference = ReferenceEtcd::find();
     let cluster = Cluster::start_tls(3, &Certificates::make());
@@ -44,7 +44,7 @@ fn large_values_are_replicated() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn clients_without_a_valid_certificate_are_rejected_and_delay_no_others() {
     let reference = ReferenceEtcd::find();
     let certificates = Certificates::make();
@@ -103,7 +103,7 @@ fn send_without_tls(address: SocketAddr) -> String {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_member_with_a_certificate_of_another_authority_does_not_join() {
     let reference = ReferenceEtcd::find();
     let certificates = Certificates::make();

@@ -2,8 +2,9 @@
 use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use detcd_core::flight::{Cause, FORMAT};
+use detcd_oracle::checkers::Verdict;
 use detcd_sim::replay::{End, Replay, replay};
-use detcd_sim_core::{checkers::Verdict, scenario::Scenario};
+use detcd_sim_core::scenario::Scenario;
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
@@ -51,7 +52,7 @@ fn assert_agreement(replay: &Replay) {
     }
 }
 
-/// With `DETCD_REWRITE=1` this test writes the recordings that `sim/tests/replay.rs` replays.
+/// With `DETCD_REWRITE=1` this test writes the recordings that `tests/sim/replay.rs` replays.
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "only a daemon with debug assertions has the injected bug")]
 fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
@@ -82,7 +83,7 @@ fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
     let scenario = Scenario::parse("the end", &replay.scenario()).unwrap();
     assert!(scenario.faults.iter().any(|entry| entry.fault.kind() == "kill"));
     if env::var_os("DETCD_REWRITE").is_some() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../sim/tests/recordings/format-{FORMAT}"));
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/recordings/format-{FORMAT}"));
         fs::create_dir(&dir).expect("this format has no recordings yet");
         (0..)
             .zip(&files)

@@ -10,7 +10,7 @@ use detcd_tests::support::{
 use std::{fs, process::Command};
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn tables_and_protobuf_have_the_bytes_of_etcds_client() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
@@ -66,7 +66,7 @@ fn shell(cluster: &Cluster, script: &str) -> process::Output {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_lock_excludes_our_client_and_etcds() {
     let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(1);
@@ -193,7 +193,7 @@ fn bash_completes_commands_flags_and_their_values() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn every_flag_of_etcds_tools_is_known() {
     let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();

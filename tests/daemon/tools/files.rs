@@ -27,7 +27,7 @@ fn unpack(archive: &str, into: &Path) -> PathBuf {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn status_and_hash_are_those_of_etcds_tool() {
     let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();
@@ -99,7 +99,7 @@ fn restored(server: &Path, snapshot: &Path, flags: &str, tool_dirs: &[PathBuf]) 
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_member_of_our_restore_serves_with_one_of_etcds() {
     let reference = ReferenceEtcd::find();
     let both = [tools(), reference.etcdutl().parent().expect("a directory").to_owned()];
@@ -182,7 +182,7 @@ fn a_damaged_or_foreign_file_is_refused_and_nothing_is_written() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn defrag_and_migrate_keep_the_data_and_leave_a_running_member_alone() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&reference.etcd(), &Addresses::reserve(1));
@@ -228,7 +228,7 @@ fn an_etcd_that_waits_for_the_old_file_cannot_run_on_it() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn migrate_decides_as_etcds_tool() {
     let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();

@@ -115,7 +115,7 @@ fn answers(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_json_gateway_answers_as_etcds() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);

@@ -34,7 +34,7 @@ fn start(reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluster, words: &str) ->
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_lock_is_free_some_time_after_its_holder_has_crashed() {
     let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(3);
@@ -50,7 +50,7 @@ fn a_lock_is_free_some_time_after_its_holder_has_crashed() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_candidate_leads_once_the_leader_resigns() {
     let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(3);
@@ -249,7 +249,7 @@ async fn created(clients: &Clients, key: &str) -> i64 {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_services_for_locks_and_elections_answer_as_etcds() {
     let reference = ReferenceEtcd::find();
     let answers = [Kind::Etcd36, Kind::Detcd].map(|kind| {

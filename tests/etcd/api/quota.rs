@@ -53,7 +53,7 @@ get small
 "#;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_full_store_accepts_writes_again_after_compaction_and_disarm() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);

@@ -16,25 +16,25 @@ use std::{env, fs, path::Path, sync::Arc, thread};
 const PARALLEL_SCRIPTS: usize = 3;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_35_one_member() {
     compare(Ctl::V35, Setup::plain(1), &[]);
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_36_and_ours_one_member() {
     compare(Ctl::Ours, Setup::plain(1), &[]);
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_35_three_members() {
     compare(Ctl::V35, Setup::plain(3), &[]);
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_36_and_ours_three_members() {
     compare(Ctl::Ours, Setup::plain(3), &[]);
 }

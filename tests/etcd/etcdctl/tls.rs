@@ -6,13 +6,13 @@ use detcd_tests::support::{Certificates, Ctl};
 const SCRIPTS: &[&str] = &["put-get-delete", "members", "watch"];
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_35_prints_the_same_as_with_etcd() {
     compare(Ctl::V35, Setup { members: 3, tls: Some(Certificates::make()) }, SCRIPTS);
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcdctl_36_and_ours_print_the_same_as_with_etcd() {
     compare(Ctl::Ours, Setup { members: 3, tls: Some(Certificates::make()) }, SCRIPTS);
 }

@@ -61,7 +61,7 @@ fn restored(reference: &ReferenceEtcd, copy: &Path) -> Cluster {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn after_a_clean_stop_the_database_file_is_a_backup() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::start(1);
@@ -81,7 +81,7 @@ fn after_a_clean_stop_the_database_file_is_a_backup() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_copy_of_a_running_members_database_is_refused() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {

@@ -110,7 +110,7 @@ fn entries(member: u64) -> Vec<Bytes> {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_and_detcd_make_the_same_of_entries_that_no_client_causes() {
     let reference = ReferenceEtcd::find();
     // Both data directories belong to the same member, so the two servers run one after the other.

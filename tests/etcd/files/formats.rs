@@ -144,7 +144,7 @@ fn expected_status(file: Bytes) -> Value {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_restores_a_snapshot_that_detcd_wrote() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
@@ -181,7 +181,7 @@ fn etcd_restores_a_snapshot_that_detcd_wrote() {
 
 /// `--bump-revision` adds a row with a special format; see [`detcd_core::mvcc`].
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
@@ -233,7 +233,7 @@ fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
 
 /// `etcdutl defrag` rewrites the snapshot file of a stopped member, so the file no longer carries detcd's checksum.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_defragmented_snapshot_is_not_taken_for_a_damaged_one() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
@@ -257,7 +257,7 @@ fn a_defragmented_snapshot_is_not_taken_for_a_damaged_one() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_starts_on_a_data_directory_that_detcd_wrote() {
     let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {

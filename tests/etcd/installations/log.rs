@@ -22,7 +22,7 @@ fn fatal_lines<T>(spoil: impl Fn(&mut Member) -> T) -> [[Value; 3]; 2] {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn errors_at_the_start_are_fatal_lines_with_etcds_words() {
     let [etcd, detcd] = fatal_lines(|member| member.add_env("ETCD_NAME", "other"));
     assert_eq!(detcd, etcd);

@@ -24,43 +24,43 @@ fn install(script: &str) {
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network), ignore = "needs etcd, user namespaces and ip")]
+#[cfg_attr(any(quick, no_network), ignore = "needs etcd, user namespaces and ip")]
 fn bitnamis_script_starts_restarts_and_replaces_a_pod() {
     install("bitnami");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network, no_openssl), ignore = "needs etcd, user namespaces, ip and OpenSSL 3")]
+#[cfg_attr(any(quick, no_network, no_openssl), ignore = "needs etcd, user namespaces, ip and OpenSSL 3")]
 fn openshifts_command_line_runs() {
     install("openshift");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network), ignore = "needs etcd, user namespaces and ip")]
+#[cfg_attr(any(quick, no_network), ignore = "needs etcd, user namespaces and ip")]
 fn members_find_each_other_by_srv_records_and_by_a_registry() {
     install("discovery");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network, no_openssl), ignore = "needs etcd, user namespaces, ip and OpenSSL 3")]
+#[cfg_attr(any(quick, no_network, no_openssl), ignore = "needs etcd, user namespaces, ip and OpenSSL 3")]
 fn peers_talk_over_unix_sockets() {
     install("unix-sockets");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network, no_veth), ignore = "needs etcd, user namespaces, and ip with veth")]
+#[cfg_attr(any(quick, no_network, no_veth), ignore = "needs etcd, user namespaces, and ip with veth")]
 fn a_member_on_all_addresses_advertises_that_of_the_default_route() {
     install("all-addresses");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network, no_veth, no_openssl), ignore = "needs etcd, user namespaces, veth and OpenSSL 3")]
+#[cfg_attr(any(quick, no_network, no_veth, no_openssl), ignore = "needs etcd, user namespaces, veth and OpenSSL 3")]
 fn members_and_tools_call_link_local_addresses_through_their_zone() {
     install("link-local");
 }
 
 #[test]
-#[cfg_attr(any(no_etcd, no_network), ignore = "needs etcd, user namespaces and ip")]
+#[cfg_attr(any(quick, no_network), ignore = "needs etcd, user namespaces and ip")]
 fn etcdctl_chooses_and_calls_a_proxy_as_go_does() {
     install("proxies");
 }

@@ -7,7 +7,7 @@ use std::{process::Command, thread::scope, time::Duration};
 const BOUND: Duration = Duration::from_secs(600);
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs Go: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs Go: run cargo xtask test")]
 fn go_reads_the_profiles_of_the_processor_and_of_the_heap() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
     cluster.member(0).set("enable-pprof", "true");

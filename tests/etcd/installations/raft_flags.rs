@@ -14,7 +14,7 @@ use serde_json::json;
 use std::path::Path;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn without_pre_votes_a_member_that_is_left_alone_raises_its_term() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(2));
@@ -68,7 +68,7 @@ fn another_limit_on_learners_changes_no_earlier_decision() {
 /// This case differs from a cluster of only detcd, because etcd does not record the limit on learners in its log
 /// entries.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn another_limit_does_not_add_a_learner_that_etcd_has_refused() {
     let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(2));
@@ -138,7 +138,7 @@ fn assert_all_know_all(cluster: &Cluster) {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_member_that_joins_after_a_move_knows_the_learners_that_etcd_has_accepted() {
     let addresses = Addresses::reserve(4);
     let mut cluster = etcd_alone(&addresses, "2");
@@ -149,7 +149,7 @@ fn a_member_that_joins_after_a_move_knows_the_learners_that_etcd_has_accepted() 
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_member_that_joins_after_a_move_does_not_know_a_learner_that_etcd_has_refused() {
     let addresses = Addresses::reserve(3);
     let mut cluster = etcd_alone(&addresses, "1");
@@ -163,7 +163,7 @@ fn a_member_that_joins_after_a_move_does_not_know_a_learner_that_etcd_has_refuse
 
 /// The shortest TTL is one and a half election timeouts.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn another_election_timeout_changes_no_ttl_that_was_granted() {
     let addresses = Addresses::reserve(2);
     let mut cluster = etcd_alone(&addresses, "1");

@@ -43,7 +43,7 @@ fn watch() -> Value {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_watch_gets_the_same_messages_as_from_etcd() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);

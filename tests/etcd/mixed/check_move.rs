@@ -23,7 +23,7 @@ fn assert_says((code, text): (Option<i32>, String), expected_code: i32, parts: &
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = Cluster::prepare(&etcd, &Addresses::reserve(3));
@@ -53,7 +53,7 @@ fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_35_must_be_upgraded_first() {
     let Some(reference) = etcd().map(|_| ReferenceEtcd::find()) else { return };
     let mut cluster = Cluster::prepare(&reference.etcd_35(), &Addresses::reserve(1));

@@ -82,7 +82,7 @@ fn assert_that_all_renew(cluster: &mut Cluster) {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn hundreds_of_clients_renew_at_once_through_a_follower() {
     let Some(etcd) = etcd() else { return };
     assert_that_all_renew(&mut start(Cluster::prepare(&etcd, &Addresses::reserve(3)), &detcd()));
@@ -91,7 +91,7 @@ fn hundreds_of_clients_renew_at_once_through_a_follower() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn they_also_renew_if_the_leader_has_room_for_few_connections() {
     let Some(etcd) = etcd() else { return };
     let dir = files::temp_dir();
@@ -106,7 +106,7 @@ fn they_also_renew_if_the_leader_has_room_for_few_connections() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_leader_that_comes_back_without_its_data_ends_no_lease() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = start(Cluster::prepare(&etcd, &Addresses::reserve(3)), &detcd());
@@ -124,7 +124,7 @@ fn a_leader_that_comes_back_without_its_data_ends_no_lease() {
 /// Relays between the members set up the case: the detcd member gets no stream from the old leader, and the third
 /// member learns late that the detcd member has become leader.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_former_leader_survives_a_read_that_it_passes_on() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = Cluster::prepare(&etcd, &Addresses::reserve(3));

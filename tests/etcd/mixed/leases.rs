@@ -14,7 +14,7 @@ use detcd_tests::support::{
 use serde_json::{Value, json};
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn tokens_leases_and_corruption_checks_work_whichever_program_leads() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = Cluster::prepare(&etcd, &Addresses::reserve(3));

@@ -145,7 +145,7 @@ impl Drop for Move {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn members_move_to_detcd_and_back_on_their_directories() {
     let Some(etcd) = etcd() else { return };
     let mut moving = Move::begin(Cluster::prepare_tls(&etcd, &Addresses::reserve_tls(MEMBERS), &Certificates::make()));
@@ -160,7 +160,7 @@ fn members_move_to_detcd_and_back_on_their_directories() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_new_member_of_either_program_joins_the_other() {
     replace_members(1);
 }

@@ -94,7 +94,7 @@ fn put_many(cluster: &Cluster, count: usize, within: Duration) -> usize {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn no_alert_fires_on_a_healthy_cluster() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[("metrics", "extensive")]);
@@ -108,7 +108,7 @@ fn no_alert_fires_on_a_healthy_cluster() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn alerts_of_a_lost_quorum() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[]);
@@ -138,7 +138,7 @@ fn alerts_of_a_lost_quorum() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn an_alert_of_many_leader_changes() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[]);
@@ -154,7 +154,7 @@ fn an_alert_of_many_leader_changes() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn alerts_of_a_full_store() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(1, &[("quota-backend-bytes", &QUOTA_BYTES.to_string())]);
@@ -179,7 +179,7 @@ fn alerts_of_a_full_store() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn alerts_of_a_slow_disk() {
     let Some(reference) = reference() else { return };
     let dir = files::temp_dir();
@@ -204,7 +204,7 @@ fn alerts_of_a_slow_disk() {
 
 /// A member that is paused most of the time answers late. Its peers measure the round-trip time every four seconds.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn an_alert_of_slow_communication() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[("election-timeout", "5000")]);

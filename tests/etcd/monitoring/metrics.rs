@@ -43,7 +43,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
 type Shape = (String, BTreeSet<String>);
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn every_metric_of_etcd_is_there_or_has_a_reason() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(3);
@@ -74,7 +74,7 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
 /// Each series must have the same labels as in etcd, because queries select by their values. It must also appear as
 /// early, because `rate()` misses the first event of a new series.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn every_series_of_etcd_is_there_from_the_same_moment_on() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(3);
@@ -146,7 +146,7 @@ fn remove_things(cluster: &mut Cluster) {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_client_that_reads_nothing_has_a_slow_watch_and_pending_events() {
     let reference = ReferenceEtcd::find();
     for kind in [Kind::Etcd36, Kind::Detcd] {

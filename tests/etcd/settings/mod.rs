@@ -80,7 +80,7 @@ fn compare(reference: &ReferenceEtcd, case: &Case) -> Result<Outcome, String> {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn drawn_settings_mean_the_same_to_both() {
     let reference = ReferenceEtcd::find();
     let seeds = Mutex::new(seeds());
@@ -120,7 +120,7 @@ fn the_manual_lists_each_difference() {
 
 /// This test covers the server. `tests/daemon/tools` checks the flags and commands of `etcdctl` and `etcdutl`.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn each_flag_and_command_of_etcd_is_there_or_listed_as_missing() {
     let reference = ReferenceEtcd::find();
     let help = |binary, words: &str| {

@@ -45,7 +45,7 @@ fn archived_directories_are_taken_over() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn directories_of_etcd_35_are_taken_over_and_given_back() {
     let reference = ReferenceEtcd::find();
     let etcd = reference.etcd_35();
@@ -53,7 +53,7 @@ fn directories_of_etcd_35_are_taken_over_and_given_back() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn directories_of_etcd_36_are_taken_over_and_given_back() {
     let reference = ReferenceEtcd::find();
     let etcd = reference.etcd();

@@ -173,7 +173,7 @@ fn call_all(site: &Site, cases: Vec<Case>) -> Transcript {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn calls_have_the_headers_messages_and_trailers_of_etcd() {
     let talk = |site: &Site| {
         let without_users = call_all(site, cases());
@@ -185,7 +185,7 @@ fn calls_have_the_headers_messages_and_trailers_of_etcd() {
 
 /// With TLS etcd serves gRPC through Go's HTTP server, which always puts the status into trailers.
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn calls_with_tls_have_the_statuses_of_etcd() {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve_tls(1);

@@ -147,7 +147,7 @@ fn errors(talk: &mut Talk) {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn answers_have_the_headers_and_chunks_of_etcd() {
     let talk = |site: &Site| {
         let mut talk = Talk { site, transcript: Vec::new() };

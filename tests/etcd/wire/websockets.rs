@@ -132,7 +132,7 @@ fn with_users(site: &Site) -> Transcript {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn websockets_have_the_handshakes_and_frames_of_etcd() {
     let talk = |site: &Site| {
         let open = |line: &str, headers: &str| Socket::open(site, line, headers);

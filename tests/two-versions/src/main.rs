@@ -7,13 +7,13 @@ mod replica;
 
 use std::{alloc::System, process::ExitCode};
 
+use detcd_history::ExitKind;
 use detcd_node::{Stop, config::Config, runtime::host::Host};
 use detcd_sim::cli;
 use detcd_sim_core::{
-    engine::{earlier_release, earlier_release::Witness},
+    engine::earlier_release::{self, Witness},
     monitor::memory,
     report::program,
-    world::observer::ExitKind,
 };
 use released_node::error::{ExitReason, Failure};
 

@@ -4,11 +4,11 @@
 //! switches to the other version. So every fault that restarts a member is also an upgrade or a downgrade.
 use std::sync::OnceLock;
 
+use detcd_history::ExitKind;
 use detcd_node::{Stop, config::Config, runtime::host::Host};
 use futures::future::LocalBoxFuture;
 
 pub use crate::monitor::store_observer::Witness;
-use crate::world::observer::ExitKind;
 
 /// Runs a node of the release. Returns how it has ended, and why.
 pub type Run = fn(Config, Host, Stop, Witness) -> LocalBoxFuture<'static, (ExitKind, String)>;

@@ -14,12 +14,17 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{Event, NodeNumber, Text, outcome::ExpectedOutcome};
+use detcd_world::{
+    cluster::Cluster,
+    executor::{self, SimTime},
+    seed::Seed,
+};
 use parking_lot::Mutex;
 
 pub use crate::faults::context::Injected;
 use crate::{
     faults::context::{Context, EarlyEnds, Injection, State, change_count},
-    history::{Event, NodeNumber, Text, outcome::ExpectedOutcome},
     monitor::{
         recorder::Recorder,
         target::{Candidates, Order, Target},
@@ -27,7 +32,6 @@ use crate::{
     programs::Guest,
     scenario::schedule::{PlannedFault, Schedule, Start},
     workload::Operator,
-    world::{cluster::Cluster, executor, executor::SimTime, seed::Seed},
 };
 
 /// The pause before the injector retries a fault that it could not inject.

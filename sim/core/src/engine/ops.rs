@@ -1,10 +1,8 @@
 //! Counts the calls of a run.
 use std::collections::BTreeSet;
 
-use crate::{
-    history::{Event, Nanos, OpId, Outcome, ProgramEvent, Stamped},
-    model::is_refusal,
-};
+use detcd_history::{Event, Nanos, OpId, Outcome, ProgramEvent, Stamped};
+use detcd_oracle::model::is_refusal;
 
 /// The number of client calls with each outcome. A program's call counts only if a member has answered it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

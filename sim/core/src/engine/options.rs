@@ -2,19 +2,20 @@
 use std::time::Duration;
 
 use detcd_core::limits::Limits;
+use detcd_history::Request;
+use detcd_node::config::Retention;
+use detcd_oracle::checkers::{self, CheckerConfig};
+use detcd_world::{
+    clock::Delay,
+    cluster::ClusterOptions,
+    disk::DiskTiming,
+    net::{LinkParams, NetParams},
+};
 
 use super::earlier_release;
 use crate::{
-    checkers::CheckerConfig,
-    history::Request,
     scenario::{Link, Network, Scenario, World},
     workload::PlannedCall,
-    world::{
-        clock::Delay,
-        cluster::ClusterOptions,
-        disk::DiskTiming,
-        net::{LinkParams, NetParams},
-    },
 };
 
 pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
@@ -27,7 +28,10 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
         watch_progress_ms: scenario.cluster.watch_progress_ms,
-        retention: scenario.cluster.upkeep.retention,
+        retention: scenario.cluster.upkeep.retention.map(|retention| match retention {
+            Retention::Time(time) => checkers::Retention::Time(time),
+            Retention::Revisions(revisions) => checkers::Retention::Revisions(revisions),
+        }),
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
         has_short_queues: has_short_queues(&scenario.cluster.limits),
         has_services: scenario.world == World::Full,

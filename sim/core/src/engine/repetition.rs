@@ -1,8 +1,11 @@
 //! Runs a plan with guests a second time, because a real process may depend on things that the seed does not control.
 use std::time::Duration;
 
+use detcd_oracle::checkers::Verdict;
+use detcd_world::seed::Seed;
+
 use super::runner::{self, Plan, Run};
-use crate::{checkers::Verdict, monitor::recorder::GuestCall, world::seed::Seed};
+use crate::monitor::recorder::GuestCall;
 
 /// The name of the report row that shows whether the second run matched the first.
 pub const REPETITION: &str = "repetition";

@@ -2,6 +2,16 @@
 //! what the checkers found.
 use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
+use detcd_history::{Event, NodeNumber, Phase, Stamped, WATCH_CLIENTS_FROM};
+use detcd_oracle::checkers::{self, Checkers, Verdict};
+use detcd_world::{
+    addresses::client_ip,
+    cluster::{Cluster, Wrap},
+    executor::{self, SimTime},
+    net::{LinkParams, SimNet},
+    preview_check::PreviewCheck,
+    seed::Seed,
+};
 use futures::future::{LocalBoxFuture, select};
 use parking_lot::Mutex;
 
@@ -15,30 +25,18 @@ pub use super::{
     options::{checker_config, cluster_options, link, net_params},
 };
 use crate::{
-    checkers,
-    checkers::{Checkers, Verdict},
     faults,
-    history::{Event, NodeNumber, Phase, Stamped, WATCH_CLIENTS_FROM},
     injected_bugs::InjectedBug,
     monitor::{
         coverage::Coverage,
         recorder::{GuestCall, Recorder},
         replay_check::ProvenRecorder,
-        store_observer, watchdog,
-        watchdog::{Abort, Ended},
+        store_observer,
+        watchdog::{self, Abort, Ended},
     },
     programs::{Cleanup, PROGRAMS_MAX, Programs, Settings, Stop},
     scenario::{Recovers, Scenario, World, schedule::Schedule},
     workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient},
-    world::{
-        addresses::client_ip,
-        cluster::{Cluster, Wrap},
-        executor,
-        executor::SimTime,
-        net::{LinkParams, SimNet},
-        preview_check::PreviewCheck,
-        seed::Seed,
-    },
 };
 
 /// The time limit for getting the lock on the history. A simulation that hangs may never release that lock.
@@ -485,8 +483,9 @@ pub fn set_client_links(cluster: &Cluster, clients: &[IpAddr], link: LinkParams)
 mod tests {
     use std::sync::mpsc;
 
+    use detcd_world::executor::Executor;
+
     use super::*;
-    use crate::world::executor::Executor;
 
     #[test]
     fn a_hang_is_reported_even_if_the_simulation_holds_the_lock() {

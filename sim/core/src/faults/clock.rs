@@ -1,17 +1,13 @@
 //! Faults of clocks.
+use detcd_history::Event;
+use detcd_world::{clock::SimClock, host::Machine};
 use tonic::async_trait;
 
 use super::{
     Effect, Fault, FaultFields, Injection, Properties,
     fields::{HOUR_MS, REQUIRED},
 };
-use crate::{
-    fields::Span,
-    history::Event,
-    monitor::recorder::Recorder,
-    programs::Guest,
-    world::{clock::SimClock, host::Machine},
-};
+use crate::{fields::Span, monitor::recorder::Recorder, programs::Guest};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(ClockDrift { ppm: REQUIRED }), Box::new(ClockJump { ms: REQUIRED })]

@@ -5,14 +5,14 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{NodeNumber, Text};
+use detcd_world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed};
 use parking_lot::Mutex;
 
 use crate::{
-    history::{NodeNumber, Text},
     monitor::{recorder::Recorder, target::Order},
     programs::Guest,
     workload::Operator,
-    world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed},
 };
 
 /// The interval at which a fault checks whether it was told to end.

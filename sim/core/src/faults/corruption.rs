@@ -1,6 +1,8 @@
 //! Faults that destroy data on disk. A member that notices stops, and a new member on an empty disk replaces it.
 use std::{mem, time::Duration};
 
+use detcd_history::{Damage, Event, ExitKind, NodeNumber};
+use detcd_world::disk::{self, Paths};
 use tonic::async_trait;
 
 use super::{
@@ -11,9 +13,7 @@ use super::{
 };
 use crate::{
     fields::Span,
-    history::{Damage, Event, ExitKind, NodeNumber},
     monitor::{recorder::cluster_view::Members, target::Order},
-    world::{disk, disk::Paths},
 };
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {

@@ -1,12 +1,10 @@
 //! Disk faults that lose no acknowledged data: slow operations, failing operations, and a full disk.
+use detcd_history::ExitKind;
+use detcd_world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 use tonic::async_trait;
 
 use super::{Effect, Fault, FaultFields, Injection, Properties, effect::millis};
-use crate::{
-    fields::Span,
-    history::ExitKind,
-    world::disk::{FaultSpan, IoKind, Paths, SimDisk},
-};
+use crate::fields::Span;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![

@@ -2,12 +2,10 @@
 //! print it.
 use std::ops::RangeInclusive;
 
+use detcd_world::seed::Seed;
 use toml::Value;
 
-use crate::{
-    fields::{Fields, PPM_PER_PERCENT, Span},
-    world::seed::Seed,
-};
+use crate::fields::{Fields, PPM_PER_PERCENT, Span};
 
 pub const HOUR_MS: i64 = 3_600_000;
 

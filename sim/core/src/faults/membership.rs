@@ -1,6 +1,8 @@
 //! Changes of the membership and of the leader, as an operator makes them while other faults are active.
 use std::{path::Path, time::Duration};
 
+use detcd_history::{ExitKind, NodeNumber, OperatorRequest, Text};
+use detcd_world::addresses::{node_ip, peer_url};
 use futures::future::join_all;
 use tonic::async_trait;
 
@@ -12,11 +14,7 @@ use super::{
     quorum::majority,
     reconfigure::{Arrival, REMOVED},
 };
-use crate::{
-    fields::Span,
-    history::{ExitKind, NodeNumber, OperatorRequest, Text},
-    world::addresses::{node_ip, peer_url},
-};
+use crate::fields::Span;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![

@@ -1,9 +1,9 @@
 //! Mistakes that operators make with data directories. The member must notice and stop, before it votes or acknowledges
 //! entries that it must not. A new member on an empty disk then replaces it.
+use detcd_history::Damage;
 use tonic::async_trait;
 
 use super::{Fault, Injection, Properties, corruption::DESTRUCTIVE};
-use crate::history::Damage;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(Reprovision), Box::new(ForeignDirectory)]

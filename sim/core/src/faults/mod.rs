@@ -15,7 +15,7 @@
 //!
 //! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
 //!
-//! This module may use `describe`, `fields`, `history`, `monitor`, `programs`, `workload` and `world`.
+//! This module may use `fields`, `monitor`, `programs` and `workload`.
 mod clock;
 pub mod context;
 mod corruption;
@@ -34,11 +34,11 @@ mod trials;
 
 use std::fmt::Debug;
 
+use detcd_world::seed::Seed;
 use tonic::async_trait;
 
 pub use self::{clock::record_drift, effect::Effect, fields::FaultFields};
 use self::{context::Injection, partition::Cut};
-use crate::world::seed::Seed;
 
 /// Returns a template of every kind of fault. The fields of a template have their default values.
 pub fn kinds() -> Vec<Box<dyn Fault>> {

@@ -1,6 +1,7 @@
 //! Faults of the network.
 use std::{net::IpAddr, time::Duration};
 
+use detcd_world::{addresses::node_ip, net::LinkStats};
 use tonic::async_trait;
 
 use super::{
@@ -10,11 +11,7 @@ use super::{
     fields::{HOUR_MS, REQUIRED},
     partition::{Cut, Links, Shape},
 };
-use crate::{
-    fields::Span,
-    programs::Guest,
-    world::{addresses::node_ip, net::LinkStats},
-};
+use crate::{fields::Span, programs::Guest};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![

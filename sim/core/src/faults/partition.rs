@@ -1,9 +1,8 @@
 //! Partitions: which links are cut when the cluster is divided.
+use detcd_history::NodeNumber;
+
 use super::{FaultFields, quorum::majority};
-use crate::{
-    history::NodeNumber,
-    monitor::target::{Order, numbers},
-};
+use crate::monitor::target::{Order, numbers};
 
 /// The links that a fault cuts, as seen from its target.
 #[derive(Debug, Clone, Copy)]

@@ -1,14 +1,12 @@
 //! Process faults and power losses.
 use std::convert::Infallible;
 
+use detcd_history::{ExitKind, NodeNumber};
+use detcd_world::seed::TryRng;
 use tonic::async_trait;
 
 use super::{Effect, Fault, FaultFields, Injection, Properties};
-use crate::{
-    history::{ExitKind, NodeNumber},
-    programs::Guest,
-    world::seed::TryRng,
-};
+use crate::programs::Guest;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(PowerLoss { torn: true }), Box::new(Kill), Box::new(Stop), Box::new(Pause)]

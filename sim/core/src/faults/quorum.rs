@@ -9,12 +9,11 @@
 //! rule for it is stricter: see
 //! [`ClusterView::is_dispensable`](crate::monitor::recorder::cluster_view::ClusterView::is_dispensable). Only a
 //! scenario that expects the cluster to refuse to start may destroy more.
+use detcd_history::{Event, NodeNumber};
+use detcd_world::addresses::node_ip;
+
 use super::{Fault, context::Context};
-use crate::{
-    history::{Event, NodeNumber},
-    monitor::target::{Order, numbers},
-    world::addresses::node_ip,
-};
+use crate::monitor::target::{Order, numbers};
 
 pub fn majority(nodes: usize) -> usize {
     nodes / 2 + 1

@@ -4,12 +4,11 @@
 //! requested again and again, from one member after another, until the list of members shows it or the time is over.
 use std::{mem, sync::Arc, time::Duration};
 
+use detcd_history::{ExitKind, NodeNumber, OperatorRequest, Peer, Text};
+use detcd_world::addresses::peer_url;
+
 use super::context::Context;
-use crate::{
-    history::{ExitKind, NodeNumber, OperatorRequest, Peer, Text},
-    monitor::target::Order,
-    world::addresses::peer_url,
-};
+use crate::monitor::target::Order;
 
 // All times are in election timeouts.
 

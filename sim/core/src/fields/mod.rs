@@ -15,14 +15,13 @@ use std::{
     time::Duration,
 };
 
+use detcd_world::seed::{Rng, Seed};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json, json};
 use toml::{
     Spanned,
     de::{DeTable, DeValue, ValueDeserializer},
 };
-
-use crate::world::seed::{Rng, Seed};
 
 pub const PPM_PER_PERCENT: i64 = 10_000;
 /// The most mistakes that are reported for one file.

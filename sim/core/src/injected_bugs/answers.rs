@@ -1,6 +1,7 @@
 //! Injected bugs that change answers, as a bug in a service would.
+use detcd_history::{Answer, Body, Request, SortOrder};
+
 use super::InjectedBug as Bug;
-use crate::history::{Answer, Body, Request, SortOrder};
 
 impl Bug {
     /// Changes an answer on its way to the client.

@@ -9,7 +9,7 @@
 //! - `tokens.rs` changes the tokens of calls on their way to the member, as if it left out a check.
 //! - This file has the disks that ignore fsyncs, and the links that fail silently.
 //!
-//! This module may use `history` and `world`.
+//! This module uses no other part of this crate.
 mod answers;
 mod inputs;
 mod outputs;
@@ -19,14 +19,12 @@ mod tokens;
 use std::{fmt, iter, net::IpAddr, sync::LazyLock, time::Duration};
 
 use clap::{ValueEnum, builder::PossibleValue};
+use detcd_history::NodeNumber;
 use detcd_node::driver::Step;
+use detcd_world::{cluster::Cluster, disk::Paths, executor, seed::Seed};
 
 pub(crate) use self::inputs::with_other_value;
 pub use self::replica::Broken;
-use crate::{
-    history::NodeNumber,
-    world::{cluster::Cluster, disk::Paths, executor, seed::Seed},
-};
 
 /// The term of a new cluster's first leader.
 const FIRST_TERM: u64 = 2;
@@ -244,7 +242,7 @@ impl fmt::Display for BugChoice {
     }
 }
 
-/// Describes how a bug is found. `sim/tests/injected_bugs.rs` proves every row.
+/// Describes how a bug is found. `tests/sim/injected_bugs.rs` proves every row.
 #[derive(Debug, Clone, Copy)]
 pub struct Detection {
     pub bug: InjectedBug,

@@ -10,10 +10,11 @@ use detcd_core::{
     types::Ticket,
     watch::WatchUpdate,
 };
+use detcd_history::NodeNumber;
 use detcd_node::driver::Step;
+use detcd_world::seed::Seed;
 
 use super::InjectedBug;
-use crate::{history::NodeNumber, world::seed::Seed};
 
 /// A counter that all runs of the process share, so that a run with the bug `GlobalCounter` is not reproducible.
 static GLOBAL: AtomicU64 = AtomicU64::new(0);

@@ -1,7 +1,8 @@
 //! Injected holes in access control. The member gets a different token than the history records, so it decides as if it
 //! had skipped a check.
+use detcd_history::{ROOT, Request, Text};
+
 use super::InjectedBug as Bug;
-use crate::history::{ROOT, Request, Text};
 
 impl Bug {
     /// The user whose latest token the member gets. `None` if it gets the call's own token.

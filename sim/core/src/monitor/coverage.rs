@@ -5,10 +5,10 @@ use detcd_core::{
     event::{NodeEvent, Role},
     rare::{self, Rare},
 };
+use detcd_history::{Event, Stamped};
 use serde::{Deserialize, Serialize};
 
 use super::trigger::event_names;
-use crate::history::{Event, Stamped};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {

@@ -1,12 +1,14 @@
 //! Observes a run while it goes on. It keeps the history and the hash, feeds the checkers, and tells faults where and
 //! when to strike.
 //!
-//! This module may use `checkers`, `describe`, `history` and `world`.
+//! This module may use `fields`.
 pub mod coverage;
+pub mod from_command;
 pub mod memory;
 mod queues;
 pub mod recorder;
 pub(crate) mod replay_check;
+pub(crate) mod store_digest;
 pub mod store_observer;
 pub mod target;
 pub mod trigger;

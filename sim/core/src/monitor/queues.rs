@@ -6,8 +6,7 @@ use detcd_core::{
     types::{StreamId, Ticket},
     watch::{Payload, Request},
 };
-
-use crate::history::Queue;
+use detcd_history::Queue;
 
 #[derive(Default)]
 pub struct Queues {

@@ -8,15 +8,12 @@ use detcd_core::{
     replica::{Input, Output, Replica, Status, Work},
     state_machine::StateMachine,
 };
+use detcd_history::NodeNumber;
 use detcd_node::driver::{
     Step,
     flight_recorder::{FlightRecorder, Recorded},
 };
-
-use crate::{
-    history::NodeNumber,
-    world::{clock::SimClock, executor::SimTime, host::EPOCH},
-};
+use detcd_world::{clock::SimClock, executor::SimTime, host::EPOCH};
 
 /// The number of steps between two replays.
 const STEPS: u64 = 499;

@@ -19,15 +19,14 @@ use detcd_core::{
     state_machine::{Response, StateMachine, command::Command, membership::ConfChange},
     types::{Ticket, TraceId},
 };
+use detcd_history::{Event, Identity, LeaseAnswer, Nanos, NodeNumber, OperatorRequest};
 use detcd_node::driver::Step;
+use detcd_world::cluster::Wrap;
 use parking_lot::Mutex;
 use prost::Message;
 
 use super::{queues::Queues, recorder::Recorder, watchdog};
-use crate::{
-    history::{Event, Identity, LeaseAnswer, Nanos, NodeNumber, OperatorRequest, from_command, store_digest},
-    world::cluster::Wrap,
-};
+use crate::monitor::{from_command, store_digest};
 
 /// Records what one node writes.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 //! A scenario names a role, such as `leader`. The nodes that have it are found when the fault is injected.
 use std::fmt;
 
-use crate::history::NodeNumber;
+use detcd_history::NodeNumber;
 
 /// The most nodes that a scenario's cluster may have.
 pub const NODES_MAX: usize = 7;

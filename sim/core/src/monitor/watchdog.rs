@@ -20,13 +20,11 @@ use std::{
 };
 
 use detcd_guest::Control;
+use detcd_history::{NodeNumber, Text};
+use detcd_world::executor::Executor;
 use parking_lot::Mutex;
 
 use super::{memory, memory::MEMORY_BYTES_MAX};
-use crate::{
-    history::{NodeNumber, Text},
-    world::executor::Executor,
-};
 
 /// The real time for which simulated time may stand still before the run counts as hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);

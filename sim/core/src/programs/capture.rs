@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
+use detcd_history::{NodeNumber, ProgramEvent, Text};
 use detcd_node::{
     GRPC_CODES,
     net::http2::frames::{
@@ -23,7 +24,6 @@ use loona_hpack::Decoder;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{log::Log, words};
-use crate::history::{NodeNumber, ProgramEvent, Text};
 
 /// The size of the prefix of a gRPC message, which has a compression flag and the length.
 const MESSAGE_HEAD_BYTES: usize = 5;

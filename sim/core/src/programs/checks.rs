@@ -2,14 +2,12 @@
 //! run at once.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use detcd_history::{ProgramEvent, Text};
+use detcd_oracle::checkers::Verdict;
+use detcd_world::executor::SimTime;
 use parking_lot::Mutex;
 
 use super::log::Log;
-use crate::{
-    checkers::Verdict,
-    history::{ProgramEvent, Text},
-    world::executor::SimTime,
-};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {

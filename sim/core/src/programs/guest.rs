@@ -11,6 +11,13 @@ use std::{
 };
 
 use detcd_guest::{Command, Control, Error, Exit, Mounts, Output};
+use detcd_history::{ProgramEvent, Text};
+use detcd_world::{
+    clock::SimClock,
+    executor::{self, Process, SimTime},
+    net::SimNet,
+    seed::Seed,
+};
 use parking_lot::Mutex;
 
 use super::{
@@ -20,16 +27,7 @@ use super::{
     options::{OnExit, ProgramOptions},
     output::{Reader, is_panic},
 };
-use crate::{
-    history::{ProgramEvent, Text},
-    monitor::watchdog,
-    world::{
-        clock::SimClock,
-        executor::{self, Process, SimTime},
-        net::SimNet,
-        seed::Seed,
-    },
-};
+use crate::monitor::watchdog;
 
 /// The time that a program gets to print the rest of a panic after its first line.
 const PANIC_TIME: Duration = Duration::from_millis(10);

@@ -8,20 +8,18 @@ use std::{
 };
 
 use detcd_guest::{Clocks, KeepAlive, Listener, Machine, Output, Stream, SystemCall};
+use detcd_history::{Host as Peer, Text};
 use detcd_node::runtime::host::Clock;
+use detcd_world::{
+    addresses::{CLIENT_PORT, host_of},
+    clock::SimClock,
+    net::{Backoff, ProcessNet, SimListener, SimStream},
+};
 use futures::{FutureExt, future::LocalBoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::capture::{Calls, Observed};
-use crate::{
-    history::Text,
-    monitor::recorder::Recorder,
-    world::{
-        addresses::{CLIENT_PORT, Host as Peer, host_of},
-        clock::SimClock,
-        net::{Backoff, ProcessNet, SimListener, SimStream},
-    },
-};
+use crate::monitor::recorder::Recorder;
 
 /// The first three bytes of the addresses of [`Host::loopback`].
 const LOOPBACKS: [u8; 3] = [10, 0, 2];

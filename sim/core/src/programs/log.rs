@@ -5,13 +5,11 @@ use std::{
     task::{Context, Poll},
 };
 
+use detcd_history::{Event, ProgramEvent};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use crate::{
-    history::{Event, ProgramEvent},
-    monitor::{recorder::Recorder, watchdog::Abort},
-};
+use crate::monitor::{recorder::Recorder, watchdog::Abort};
 
 /// The reason why a run ends early.
 #[derive(Debug, Clone)]

@@ -9,7 +9,7 @@
 //! - `output.rs` feeds printed lines to the checks.
 //! - `log.rs` records what programs do, and why they end the run.
 //!
-//! This module may use `checkers`, `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
+//! This module may use `fields`, `monitor` and `workload`.
 pub mod capture;
 pub mod checks;
 mod guest;
@@ -29,6 +29,15 @@ use std::{
 };
 
 use detcd_guest::Directories;
+use detcd_history::NodeNumber;
+use detcd_oracle::checkers::Verdict;
+use detcd_world::{
+    addresses::{client_ip, client_url, node_ip},
+    clock::{SimClock, drift},
+    executor::SimTime,
+    net::SimNet,
+    seed::Seed,
+};
 use parking_lot::Mutex;
 
 use self::{checks::Checks, guest::Setup, output::Reader};
@@ -39,17 +48,7 @@ pub use self::{
     output::MARK,
     patterns::Pattern,
 };
-use crate::{
-    checkers::Verdict,
-    monitor::recorder::Recorder,
-    world::{
-        addresses::{NodeNumber, client_ip, client_url, node_ip},
-        clock::{SimClock, drift},
-        executor::SimTime,
-        net::SimNet,
-        seed::Seed,
-    },
-};
+use crate::monitor::recorder::Recorder;
 
 /// The maximum number of machines for the programs of a run. The client numbers of these machines are below this value.
 pub const PROGRAMS_MAX: u64 = 200;

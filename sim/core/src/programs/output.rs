@@ -3,6 +3,8 @@
 //! A line means something if it has a *mark*, `@detcd VERB ...`, or if it matches a pattern of the scenario.
 use std::time::Duration;
 
+use detcd_oracle::checkers::Verdict;
+use detcd_world::executor::SimTime;
 use parking_lot::Mutex;
 
 use super::{
@@ -10,7 +12,6 @@ use super::{
     log::Log,
     patterns::{Meaning, Pattern},
 };
-use crate::{checkers::Verdict, world::executor::SimTime};
 
 /// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
 pub const MARK: &str = "@detcd ";

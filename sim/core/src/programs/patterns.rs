@@ -1,7 +1,8 @@
 //! The `checks` of a scenario: patterns that make the lines of a program's own log feed a check.
+use detcd_history::Text;
 use regex_lite::Regex;
 
-use crate::{fields::Fields, history::Text};
+use crate::fields::Fields;
 
 #[derive(Debug, Clone)]
 pub struct Pattern {

@@ -1,17 +1,15 @@
 //! Describes the messages of etcd's API in the same words that the simulator uses for its own clients.
 use bytes::Bytes;
+use detcd_history::{
+    Body, Compact, Compare, Delete, Field, Grant, Keys, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
+    TimeToLive, Txn,
+};
 use detcd_node::proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
+use detcd_oracle::describe;
 use pb::{compare::TargetUnion, request_op::Request as Operation, watch_request::RequestUnion};
 use prost::Message;
 
-use crate::{
-    describe,
-    history::{
-        Body, Compact, Compare, Delete, Field, Grant, Keys, Lease, Put, Range, Relation, Request, Sort, SortBy,
-        SortOrder, TimeToLive, Txn,
-    },
-    workload::convert::{self, text},
-};
+use crate::workload::convert::{self, text};
 
 /// The most events of a watch response that are shown.
 const EVENTS_SHOWN: usize = 4;
@@ -205,11 +203,12 @@ fn compare(it: &pb::Compare) -> Compare {
 
 #[cfg(test)]
 mod tests {
+    use detcd_world::seed::Seed;
+
     use super::*;
     use crate::{
         scenario::Scenario,
         workload::{Known, draw_request},
-        world::seed::Seed,
     };
 
     #[test]

@@ -8,12 +8,9 @@ use std::{
     io::{self, Write},
 };
 
+use detcd_history::{Answer, Body, Delete, Event, KeyValue, Keys, Nanos, OpId, Outcome, Put, Request, Stamped, Text};
+use detcd_oracle::checkers::{AppliedEntry, AppliedWrite, LogReplay};
 use serde_json::{Value, json};
-
-use crate::{
-    checkers::{AppliedEntry, AppliedWrite, LogReplay},
-    history::{Answer, Body, Delete, Event, KeyValue, Keys, Nanos, OpId, Outcome, Put, Request, Stamped, Text},
-};
 
 /// The client number for the deletions that revoked leases cause.
 const LEADERS: u64 = 1_000_000;
@@ -203,10 +200,10 @@ fn returned(request: &Request, body: Option<&Body>) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use detcd_history::{Answer, NodeNumber, Range};
     use detcd_linearizability::{Verdict, check_text};
 
     use super::*;
-    use crate::history::{Answer, NodeNumber, Range};
 
     #[test]
     fn the_deletion_of_a_range_is_a_deletion_of_each_key() {

@@ -6,18 +6,17 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use detcd_core::event::{NodeEvent, Role};
+use detcd_history::{Event, Nanos, NodeNumber, Outcome, ProgramEvent, Stamped, Text};
+use detcd_oracle::{
+    checkers::Violation,
+    describe::{self, Subject, names::Names},
+};
 
 use super::{
     story,
     symptom::{Symptom, What, at_first_moment, convinces_most, symptoms},
 };
-use crate::{
-    checkers::Violation,
-    describe,
-    describe::{Subject, names::Names},
-    engine::runner::Run,
-    history::{Event, Nanos, NodeNumber, Outcome, ProgramEvent, Stamped, Text},
-};
+use crate::engine::runner::Run;
 
 /// The number of recent events that are shown for each node.
 const EVENTS_SHOWN: usize = 8;

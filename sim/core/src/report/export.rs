@@ -4,16 +4,13 @@ use std::{
     io::{self, Write},
 };
 
+use detcd_history::{Body, Event, Outcome, Request, Stamped, Text};
+use detcd_oracle::describe::{self, Subject, names::Names};
 use serde_json::{Value, json};
 
 use super::{
     calls::{self, KeyEvent},
     moment::{DOWN, Moment},
-};
-use crate::{
-    describe,
-    describe::{Subject, names::Names},
-    history::{Body, Event, Outcome, Request, Stamped, Text},
 };
 
 /// Writes a line of JSON for each event, with its number, its time in nanoseconds, its subject, and its description.
@@ -182,8 +179,9 @@ impl Trace {
 
 #[cfg(test)]
 mod tests {
+    use detcd_history::{Answer, Nanos, NodeNumber, OpId, Put, Txn};
+
     use super::*;
-    use crate::history::{Answer, Nanos, NodeNumber, OpId, Put, Txn};
 
     fn history() -> Vec<Stamped> {
         let put = Request::Put(Put { key: "a".into(), value: Some("1".into()), ..Put::default() });

@@ -1,7 +1,6 @@
 //! Reports of a run: on the terminal, as one line of JSON, and as files.
 //!
-//! This module may use `checkers`, `describe`, `engine`, `history`, `monitor`, `programs`, `scenario`, `workload` and
-//! `world`.
+//! This module may use `engine`, `monitor`, `programs`, `scenario` and `workload`.
 mod calls;
 pub mod delta_debugging;
 mod evidence;

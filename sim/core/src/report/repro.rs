@@ -5,19 +5,19 @@
 //! that `cargo sim run` can tell whether it fails again.
 use std::{collections::BTreeSet, fmt, time::Duration};
 
+use detcd_history::{Event, Stamped};
+use detcd_oracle::describe;
+use detcd_world::seed::Seed;
 use toml::{Table, Value};
 
 use super::symptom::symptoms;
 use crate::{
-    describe,
     engine::runner::{Plan, Run},
-    history::{Event, Stamped},
     scenario::{
         ELECTION_MS, Found, RECOVERY_ELECTIONS_MIN, RECOVERY_PHASE_MS_MIN, Scenario, ScenarioError,
         schedule::{PlannedFault, Schedule, Start},
     },
     workload::PlannedCall,
-    world::seed::Seed,
 };
 
 /// Fields that are written by [`Repro`] itself, or that only a swarm has.
@@ -172,12 +172,13 @@ impl fmt::Display for Repro {
 
 #[cfg(test)]
 mod tests {
+    use detcd_history::{
+        Answer, Body, Compare, Delete, Field, Grant, Keys, NO_END, Outcome, Put, Range, Relation, Request, Txn,
+        failure::Failure,
+    };
+
     use super::*;
     use crate::{
-        history::{
-            Answer, Body, Compare, Delete, Field, Grant, Keys, NO_END, Outcome, Put, Range, Relation, Request, Txn,
-            failure::Failure,
-        },
         injected_bugs::InjectedBug,
         scenario::tests::all_scenarios,
         workload::{Known, draw_request},
@@ -222,7 +223,7 @@ mod tests {
         let granted = Answer { member: 1, revision: 9, term: 2, body: Body::Grant { lease: 5, ttl: 2 } };
         known.learn(&Request::Grant(Grant { lease: 5, ttl: 2 }), &Outcome::Ok(granted));
         let request = |number| draw_request(Seed(number), "value".into(), &scenario.workload, &known);
-        let token = |login| (login % 2 == 0).then(|| crate::history::Token { user: "u1".into(), login });
+        let token = |login| (login % 2 == 0).then(|| detcd_history::Token { user: "u1".into(), login });
         let call = |number| PlannedCall {
             at_us: number,
             client: 4,

@@ -11,13 +11,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use detcd_history::Stamped;
+use detcd_oracle::describe::{self, names::Names};
+
 use super::{calls, page, repro::Repro, summary::Summary};
-use crate::{
-    describe,
-    describe::names::Names,
-    engine::runner::{Plan, Run},
-    history::Stamped,
-};
+use crate::engine::runner::{Plan, Run};
 
 /// Writes the files and returns the path of their folder, which is below `runs` and has the name [`folder`].
 pub fn save(runs: &Path, summary: &Summary, report: &str, plan: &Plan, run: &Run) -> io::Result<PathBuf> {

@@ -4,21 +4,22 @@
 //! met, it is undecided.
 use std::time::Duration;
 
+use detcd_history::{
+    Event, Stamped,
+    failure::{Failed, Failure},
+};
+use detcd_oracle::{
+    checkers::Verdict,
+    describe::{self, names::Names},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{program, repro::idle_faults, symptom::symptoms};
 use crate::{
-    checkers::Verdict,
-    describe,
-    describe::names::Names,
     engine::{
         injector::FaultStats,
         repetition::REPETITION,
         runner::{Fork, Ops, Plan, Run},
-    },
-    history::{
-        Event, Stamped,
-        failure::{Failed, Failure},
     },
     monitor::coverage::Coverage,
     programs::PROGRAMS,

@@ -2,12 +2,10 @@
 //! closest to the cause. The others may be its consequences.
 use std::fmt;
 
-use crate::{
-    checkers::{Verdict, Violation},
-    engine::runner::Run,
-    history::{Event, ProgramEvent, Stamped, failure::Failure},
-    monitor::watchdog::Abort,
-};
+use detcd_history::{Event, ProgramEvent, Stamped, failure::Failure};
+use detcd_oracle::checkers::{Verdict, Violation};
+
+use crate::{engine::runner::Run, monitor::watchdog::Abort};
 
 #[derive(Clone, Copy)]
 pub struct Symptom<'a> {
@@ -125,12 +123,10 @@ impl fmt::Display for Symptom<'_> {
 mod tests {
     use std::time::Duration;
 
+    use detcd_history::{ExitKind, Nanos, NodeNumber, Phase};
+
     use super::*;
-    use crate::{
-        engine::runner::Ops,
-        history::{ExitKind, Nanos, NodeNumber, Phase},
-        monitor::coverage::Coverage,
-    };
+    use crate::{engine::runner::Ops, monitor::coverage::Coverage};
 
     #[test]
     fn what_came_first_is_first() {

@@ -1,20 +1,23 @@
 //! The report on the terminal: the verdict of the run, the evidence for it, and its numbers.
 use std::{collections::BTreeMap, fmt::Write};
 
+use detcd_history::Text;
+use detcd_oracle::{
+    checkers::{OF_MEMBERS, Verdict},
+    describe,
+};
+
 use super::{
     evidence,
     summary::{RunResult, Summary},
     symptom::{Symptom, at_first_moment, symptoms},
 };
 use crate::{
-    checkers::{OF_MEMBERS, Verdict},
-    describe,
     engine::{
         injector::FaultStats,
         repetition::REPETITION,
         runner::{Ops, Plan, Run},
     },
-    history::Text,
     programs::PROGRAMS,
 };
 

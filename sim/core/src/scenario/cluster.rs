@@ -2,9 +2,10 @@
 use detcd_core::limits::{
     CHECKPOINT_BYTES, LEARNERS_MAX, LONG_READS_DEFAULT, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
 };
+use detcd_world::host::EPOCH;
 
 use super::{Clock, Cluster, Disk, ELECTION_MS, limits, upkeep};
-use crate::{fields::Fields, monitor::target::NODES_MAX, world::host::EPOCH};
+use crate::{fields::Fields, monitor::target::NODES_MAX};
 
 /// The least number of heartbeat intervals in an election timeout. A leader must not lose its leadership when one or
 /// two heartbeats are lost.

@@ -1,11 +1,12 @@
 //! The expectations of a scenario: the things that must happen in a run, and the bounds that the run must stay within.
+use detcd_history::outcome::ExpectedOutcome;
+
 use super::{
     COUNT_MAX, DAY_MS,
     fault_entry::{FaultEntry, Timing},
 };
 use crate::{
     fields::{Fields, spelling},
-    history::outcome::ExpectedOutcome,
     monitor::trigger::event_names,
 };
 

@@ -1,10 +1,10 @@
 //! One entry of a scenario's `faults`: a fault that is injected again and again.
+use detcd_history::NodeNumber;
+
 use super::{Cluster, DAY_MS, World};
 use crate::{
-    faults,
-    faults::{Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
+    faults::{self, Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
     fields::{Fields, Span},
-    history::NodeNumber,
     monitor::{
         target::{NODES_MAX, Order, TARGETS, Target, numbers},
         trigger::Trigger,

@@ -1,6 +1,8 @@
 //! The features that each world lacks.
+use detcd_history::Request;
+
 use super::{Recovers, Scenario, fault_entry::Timing, world::World};
-use crate::{faults::Effect, fields::Fields, history::Request};
+use crate::{faults::Effect, fields::Fields};
 
 /// Reports what the scenario needs and its world does not have.
 pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {

@@ -8,7 +8,7 @@
 //! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm`
 //! generates a random scenario from a seed.
 //!
-//! This module may use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `programs`, `workload` and `world`.
+//! This module may use `faults`, `fields`, `injected_bugs`, `monitor`, `programs` and `workload`.
 pub mod built_in;
 mod cluster;
 mod expect;
@@ -29,6 +29,8 @@ use std::{collections::BTreeSet, io, path::Path};
 
 use clap::ValueEnum;
 use detcd_core::limits::Limits;
+use detcd_history::failure::Failure;
+use detcd_world::cluster::Upkeep;
 use toml::de::DeTable;
 
 use self::file::{read_text, too_large};
@@ -42,10 +44,8 @@ pub use self::{
 };
 use crate::{
     fields::{Fields, Mistake, Source},
-    history::failure::Failure,
     injected_bugs::InjectedBug,
     workload::{CLIENTS_MAX, PlannedCall, WorkloadOptions},
-    world::cluster::Upkeep,
 };
 
 #[derive(Debug, Clone)]
@@ -126,7 +126,7 @@ pub struct Cluster {
     /// The time that a long command or a long read takes.
     pub computation_us: u64,
     pub upkeep: Upkeep,
-    /// See [`ClusterOptions::is_monitored`](crate::world::cluster::ClusterOptions::is_monitored).
+    /// See [`ClusterOptions::is_monitored`](detcd_world::cluster::ClusterOptions::is_monitored).
     pub is_monitored: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,

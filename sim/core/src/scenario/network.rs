@@ -1,10 +1,9 @@
 //! The network of a scenario: how long segments take, how many are lost, and when connections retransmit them.
 use std::time::Duration;
 
-use crate::{
-    fields::Fields,
-    world::net::{Backoff, NetParams},
-};
+use detcd_world::net::{Backoff, NetParams};
+
+use crate::fields::Fields;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Network {

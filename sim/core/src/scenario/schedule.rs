@@ -9,17 +9,17 @@
 //! - Each fault is planned to start and end within the time of its entry.
 use std::{fmt, time::Duration};
 
+use detcd_history::NodeNumber;
+use detcd_world::seed::Seed;
+
 use crate::{
-    faults,
-    faults::Fault,
+    faults::{self, Fault},
     fields::Span,
-    history::NodeNumber,
     monitor::{
         target::{Order, Target},
         trigger::Trigger,
     },
     scenario::{FaultEntry, Recovers, Scenario, Timing},
-    world::seed::Seed,
 };
 
 #[derive(Debug, Clone)]

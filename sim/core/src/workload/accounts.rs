@@ -4,12 +4,11 @@
 //! password, so that operators can always log in.
 use std::collections::BTreeMap;
 
+use detcd_history::{Auth, Body, Keys, OpId, Outcome, Permission, ROOT, Request, Text, Token};
+use detcd_oracle::model::Refusal;
+use detcd_world::seed::Draw;
+
 use super::{WorkloadOptions, keys_end};
-use crate::{
-    history::{Auth, Body, Keys, OpId, Outcome, Permission, ROOT, Request, Text, Token},
-    model::Refusal,
-    world::seed::Draw,
-};
 
 /// The passwords that users may have. Each user starts with the first.
 pub const PASSWORDS: [&str; 2] = ["first", "second"];

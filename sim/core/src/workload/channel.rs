@@ -5,12 +5,17 @@ use std::{
     io,
     pin::Pin,
     task::{Context, Poll, Waker},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use detcd_history::{NO_ANSWER, NO_CONNECTION, NodeNumber, Text};
 use detcd_node::{
     config::KeepAlive,
     runtime::host::{ConnectionKind, Io, Net},
+};
+use detcd_world::{
+    addresses::client_url,
+    executor::{self, SimTime},
 };
 use http::{Request, Response};
 use hyper::client::conn::http2;
@@ -18,14 +23,6 @@ use hyper_util::rt::TokioIo;
 use tonic::body::Body;
 
 use super::{gateway::Route, greeting};
-use crate::{
-    history::{NO_ANSWER, NO_CONNECTION, NodeNumber, Text},
-    world::{
-        addresses::client_url,
-        executor,
-        executor::{SimTime, SleepUntil},
-    },
-};
 
 pub type ChannelError = Box<dyn Error + Send + Sync>;
 
@@ -141,18 +138,6 @@ fn not_connected(error: io::Error) -> String {
 
 fn not_sent(error: hyper::Error) -> ChannelError {
     format!("{NO_CONNECTION}: {error}").into()
-}
-
-impl hyper::rt::Sleep for SleepUntil {}
-
-impl hyper::rt::Timer for SimTime {
-    fn sleep(&self, time: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        Box::pin(SimTime::sleep_until(self, self.now() + time))
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        hyper::rt::Timer::sleep(self, deadline.saturating_duration_since(Instant::now()))
-    }
 }
 
 /// Polls each future once and spawns a task only if it is not done then, because most futures finish at once.

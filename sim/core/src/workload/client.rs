@@ -1,20 +1,21 @@
 //! A client that makes calls over one connection.
 use std::{collections::VecDeque, pin::Pin, sync::Arc, time::Duration};
 
+use detcd_history::{Event, NO_ANSWER, NodeNumber, OpId, Outcome, Request, Text, Token, WAITED_ENOUGH};
 use detcd_node::{config::KeepAlive, runtime::host::Net};
+use detcd_oracle::model::{Refusal, is_refusal};
+use detcd_world::{
+    executor::{self, SimTime},
+    seed::Seed,
+};
 use futures::{
     StreamExt,
-    future::{Either, select},
+    future::{Either, LocalBoxFuture, select},
     stream::FuturesUnordered,
 };
 use tokio::sync::OnceCell;
 
 use super::{Channel, Common, End, Endpoints, PlannedCall, Wire, accounts, draw_request, wire::unanswered};
-use crate::{
-    history::{Event, NO_ANSWER, NodeNumber, OpId, Outcome, Request, Text, Token, WAITED_ENOUGH},
-    model::{Refusal, is_refusal},
-    world::{executor, executor::SimTime, seed::Seed},
-};
 
 /// The probability with which a burst ends after each of its calls.
 const BURST_END_PERCENT: u64 = 25;
@@ -88,7 +89,11 @@ impl Client {
     }
 
     /// Makes random calls until `end` says to stop.
-    pub async fn run(mut self, end: End) {
+    pub fn run(self, end: End) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.make_calls(end))
+    }
+
+    async fn make_calls(mut self, end: End) {
         if self.number == 0 && self.common.options.users > 0 {
             self.set_up_users(&end).await;
         }

@@ -1,14 +1,13 @@
 //! Converts requests to etcd's messages, and etcd's answers back.
 use std::sync::Arc;
 
-use detcd_node::proto::{etcdserverpb as pb, mvccpb};
-use pb::{compare::*, request_op::Request as Operation, response_op::Response};
-use tonic::Status;
-
-use crate::history::{
+use detcd_history::{
     Body, Compare, Delete, Field, KeyValue, Keys, OperationAnswer, Put, Range, Relation, Request, SortBy, SortOrder,
     Text, Txn, Watch, WatchedEvent,
 };
+use detcd_node::proto::{etcdserverpb as pb, mvccpb};
+use pb::{compare::*, request_op::Request as Operation, response_op::Response};
+use tonic::Status;
 
 pub fn put(put: &Put) -> pb::PutRequest {
     let Put { key, value, lease, keeps_lease, previous } = put;

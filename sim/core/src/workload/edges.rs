@@ -1,9 +1,7 @@
 //! Edge cases of data, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are
 //! equal or nearly so.
-use crate::{
-    history::{Keys, NO_END, Text},
-    world::seed::Draw,
-};
+use detcd_history::{Keys, NO_END, Text};
+use detcd_world::seed::Draw;
 
 /// Edge-case keys, in ascending order. Some are about 8 or 16 bytes long, because stores compare whole words first.
 pub const KEYS: [&str; 16] = [

@@ -4,13 +4,11 @@ use std::{
     sync::Arc,
 };
 
+use detcd_history::{Alarm, Body, Concurrency, Contender, KeyValue, Maintenance, Outcome, Put, Request, Text};
+use detcd_oracle::model::Refusal;
 use parking_lot::Mutex;
 
 use super::accounts::Accounts;
-use crate::{
-    history::{Alarm, Body, Concurrency, Contender, KeyValue, Maintenance, Outcome, Put, Request, Text},
-    model::Refusal,
-};
 
 /// The number of leases that are in use at the same time.
 const LEASES: usize = 6;

@@ -1,6 +1,6 @@
 //! Clients of the cluster, which use the real gRPC client and make random calls from a seed.
 //!
-//! This module may use `fields`, `history`, `injected_bugs`, `model`, `monitor` and `world`.
+//! This module may use `fields`, `injected_bugs` and `monitor`.
 pub mod accounts;
 mod channel;
 mod client;
@@ -18,6 +18,8 @@ mod wire;
 
 use std::{sync::Arc, time::Duration};
 
+use detcd_history::{NodeNumber, Text};
+use detcd_world::seed::Seed;
 use parking_lot::Mutex;
 
 pub use self::{
@@ -31,12 +33,7 @@ pub use self::{
     watcher::{WatchClient, draw_watched_keys},
     wire::{Wire, failure, unanswered},
 };
-use crate::{
-    history::{NodeNumber, Text},
-    injected_bugs::InjectedBug,
-    monitor::recorder::Recorder,
-    world::seed::Seed,
-};
+use crate::{injected_bugs::InjectedBug, monitor::recorder::Recorder};
 
 /// The settings and the state that all clients share.
 #[derive(Clone)]

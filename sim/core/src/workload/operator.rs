@@ -8,6 +8,10 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{
+    Answer, Auth, Body, CHANGE_TRACE, Event, NodeNumber, OpId, OperatorError, OperatorRequest, Outcome, Peer, ROOT,
+    Request, Text,
+};
 use detcd_node::{
     api::TRACE_KEY,
     proto::{
@@ -16,21 +20,15 @@ use detcd_node::{
     },
     runtime::host::Net,
 };
+use detcd_oracle::model::Refusal;
+use detcd_world::executor;
 use http::uri::PathAndQuery;
 use parking_lot::Mutex;
 use tonic::{Code, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
 use super::{Channel, Wire, accounts::PASSWORDS};
-use crate::{
-    history::{
-        Answer, Auth, Body, CHANGE_TRACE, Event, NodeNumber, OpId, OperatorError, OperatorRequest, Outcome, Peer, ROOT,
-        Request, Text,
-    },
-    model::Refusal,
-    monitor::recorder::Recorder,
-    world::executor,
-};
+use crate::monitor::recorder::Recorder;
 
 /// The number of election timeouts for which the operator waits for an answer. With the default election timeout of one
 /// second, this matches `etcdctl`.

@@ -1,13 +1,11 @@
 //! The load of a scenario: how many clients there are, and what they call.
 use std::time::Duration;
 
+use detcd_history::{Text, WatcherId};
 use detcd_node::config::KeepAlive;
 
 use super::edges;
-use crate::{
-    fields::Fields,
-    history::{Text, WatcherId},
-};
+use crate::fields::Fields;
 
 /// The most clients that read and write, as opposed to watch.
 pub const CLIENTS_MAX: u64 = 64;

@@ -1,8 +1,7 @@
 //! The calls of a repro file. Clients make them instead of random ones, so that a repro file does not change when
 //! random calls do.
+use detcd_history::{Concurrency, Event, NodeNumber, OpId, Request, Stamped, Token};
 use serde::{Deserialize, Serialize};
-
-use crate::history::{Concurrency, Event, NodeNumber, OpId, Request, Stamped, Token};
 
 /// The longest that a client waits for any answer.
 const WAIT_MS_MAX: u64 = 60_000;

@@ -9,22 +9,22 @@ use std::{
     time::Duration,
 };
 
+use detcd_history::{Event, Keys, NO_ANSWER, Text, Token, Watch, Watched, WatcherId};
 use detcd_node::{config::KeepAlive, proto::etcdserverpb as pb, runtime::host::Net};
+use detcd_oracle::model::Refusal;
+use detcd_world::{
+    executor::{self, SimTime},
+    seed::Seed,
+};
 use futures::{
     channel::mpsc,
-    future::{Either, select},
+    future::{Either, LocalBoxFuture, select},
 };
 use pb::watch_request::RequestUnion;
 use tonic::Streaming;
 
 use super::{Channel, Common, Endpoints, SharedKnown, WorkloadOptions, accounts, convert, edges, keys_end};
-use crate::{
-    history::{Event, Keys, NO_ANSWER, Text, Token, Watch, Watched, WatcherId},
-    injected_bugs::InjectedBug,
-    model::Refusal,
-    monitor::recorder::Recorder,
-    world::{executor, executor::SimTime, seed::Seed},
-};
+use crate::{injected_bugs::InjectedBug, monitor::recorder::Recorder};
 
 /// The pause before the client opens another stream, or a watcher acts again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -159,7 +159,11 @@ impl WatchClient {
     }
 
     /// Watches until it is dropped at the end of the run.
-    pub async fn run(mut self) {
+    pub fn run(self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.watch_forever())
+    }
+
+    async fn watch_forever(mut self) {
         loop {
             self.streams += 1;
             self.token = self.draw_token();

@@ -1,11 +1,9 @@
 //! Tests the bypasses of access control that etcd's security advisories of 2026 describe. Each must be denied, while
 //! the most similar harmless call is allowed.
-use detcd_sim_core::{
-    history::{
-        Auth, Compare, Delete, Field, Grant, Keys, NO_END, Permission, Put, ROOT, Range, Relation, Request, Token, Txn,
-    },
-    model::Refusal,
+use detcd_history::{
+    Auth, Compare, Delete, Field, Grant, Keys, NO_END, Permission, Put, ROOT, Range, Relation, Request, Token, Txn,
 };
+use detcd_oracle::model::Refusal;
 
 use super::{Call, Comparison};
 
@@ -19,7 +17,7 @@ const SECRET_LEASE: i64 = 1;
 const FREE_LEASE: i64 = 2;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_nested_transaction_needs_the_rights_of_its_operations() {
     let compare = |key| Compare { keys: one(key), relation: Relation::Equal, field: Field::Version(1) };
     let nested = |key| {
@@ -33,21 +31,21 @@ fn a_nested_transaction_needs_the_rights_of_its_operations() {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_previous_version_needs_the_right_to_read() {
     let writes = |key, previous| at_each_depth([Request::Put(Put { previous, ..put(key) }), delete(key, previous)]);
     check(writes(INBOX, true), [writes(INBOX, false), writes(OWN, true)].concat());
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn attaching_a_lease_needs_the_right_to_write_its_keys() {
     let attach = |lease| at_each_depth([Request::Put(Put { lease, ..put(OWN) })]);
     check(attach(SECRET_LEASE), attach(FREE_LEASE));
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_right_to_one_key_does_not_permit_a_watch_of_all_later_keys() {
     let until = |end: &str| Call::Watch(Keys { start: OWN.into(), end: Some(end.into()) });
     check(vec![until(NO_END), until("z")], vec![Call::Watch(one(OWN)), until("own\0")]);

@@ -2,14 +2,12 @@
 //! make.
 use std::collections::VecDeque;
 
-use detcd_sim_core::{
-    history::{
-        Auth, Concurrency, Identity, Keys, Maintenance, NO_END, OpId, Outcome, Permission, ROOT, Request, Text, Token,
-    },
-    model::concurrency,
-    workload::{accounts, accounts::PASSWORDS},
-    world::seed::{Draw, Seed},
+use detcd_history::{
+    Auth, Concurrency, Identity, Keys, Maintenance, NO_END, OpId, Outcome, Permission, ROOT, Request, Text, Token,
 };
+use detcd_oracle::model::concurrency;
+use detcd_sim_core::workload::accounts::{self, PASSWORDS};
+use detcd_world::seed::{Draw, Seed};
 
 use super::{Call, Comparison, server::RootCall};
 use crate::etcd::random::requests::Requests;

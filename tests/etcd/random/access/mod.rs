@@ -6,12 +6,10 @@ mod server;
 
 use std::{collections::BTreeMap, env, fs};
 
-use detcd_sim_core::{
-    history::{Auth, Body, Identity, Keys, Maintenance, OpId, Outcome, Range, Request, Token},
-    model::{Credentials, Model, Refusal, is_public, validity},
-    world::seed::Seed,
-};
+use detcd_history::{Auth, Body, Identity, Keys, Maintenance, OpId, Outcome, Range, Request, Token};
+use detcd_oracle::model::{Credentials, Model, Refusal, is_public, validity};
 use detcd_tests::support::{Kind, ReferenceEtcd};
+use detcd_world::seed::Seed;
 use tokio::runtime::{Builder, Runtime};
 
 use self::{
@@ -44,7 +42,7 @@ struct Comparison {
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn etcd_detcd_and_the_model_decide_alike() {
     let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
     let first = number("DETCD_SEED", 1);

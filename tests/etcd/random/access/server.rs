@@ -3,14 +3,12 @@ use std::time::Duration;
 
 use super::Call;
 use crate::etcd::random::model::comparison::connect;
+use detcd_history::{Answer, Body, Keys, OpId, Outcome, Token};
 use detcd_node::proto::etcdserverpb::{
     self as pb, cluster_client::ClusterClient, downgrade_request::DowngradeAction,
     maintenance_client::MaintenanceClient, watch_client::WatchClient, watch_request::RequestUnion,
 };
-use detcd_sim_core::{
-    history::{Answer, Body, Keys, OpId, Outcome, Token},
-    workload::{Wire, accounts::Accounts, convert},
-};
+use detcd_sim_core::workload::{Wire, accounts::Accounts, convert};
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
 use tokio::{runtime::Runtime, time::timeout};
 use tonic::{

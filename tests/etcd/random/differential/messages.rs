@@ -2,17 +2,15 @@
 //! fields, watch ids, alarms without a type, and invalid conf changes.
 use crate::etcd::random::requests::Requests;
 use bytes::Bytes;
+use detcd_history::{Answer, Body, Maintenance, Outcome, Request};
 use detcd_node::proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
     PutRequest, RangeRequest, TxnRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest, compare::TargetUnion,
     request_op::Request as Operation, watch_request::RequestUnion,
 };
-use detcd_sim_core::{
-    history::{Answer, Body, Maintenance, Outcome, Request},
-    workload::convert,
-    world::seed::Seed,
-};
+use detcd_sim_core::workload::convert;
+use detcd_world::seed::Seed;
 use fastrand::Rng;
 use std::collections::BTreeSet;
 

@@ -52,7 +52,7 @@ const ROUND: usize = 500;
 const DIFFERENCES_MAX: usize = 20;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn random_requests_have_the_same_answers() {
     let reference = ReferenceEtcd::find();
     let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));

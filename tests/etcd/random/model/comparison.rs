@@ -1,13 +1,11 @@
 //! Gives each request to etcd and to the model.
 use std::{net::SocketAddr, time::Duration};
 
-use detcd_sim_core::{
-    history::{Answer, Body, Concurrency, Contender, OpId, Outcome, RaftStatus, Request, Text},
-    model::{Member, Model, Refusal, concurrency},
-    workload::{Channel, Wire},
-    world::seed::Seed,
-};
+use detcd_history::{Answer, Body, Concurrency, Contender, OpId, Outcome, RaftStatus, Request, Text};
+use detcd_oracle::model::{Member, Model, Refusal, concurrency};
+use detcd_sim_core::workload::{Channel, Wire};
 use detcd_tests::support::net::grpc::origin;
+use detcd_world::seed::Seed;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{net::TcpStream, time::timeout};

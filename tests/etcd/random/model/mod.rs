@@ -6,8 +6,8 @@ mod watches;
 
 use std::env;
 
-use detcd_sim_core::world::seed::Seed;
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
+use detcd_world::seed::Seed;
 
 use self::comparison::Comparison;
 use super::requests::Requests;
@@ -21,13 +21,13 @@ const REQUESTS: u64 = 10_000;
 const REQUESTS_A_SEED: u64 = 10_000;
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_model_answers_as_etcd_does() {
     compare(|seed| Requests::new(seed, SCENARIO));
 }
 
 #[test]
-#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+#[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn the_model_answers_as_etcd_does_at_the_edges() {
     compare(Requests::at_edges);
 }

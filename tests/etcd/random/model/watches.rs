@@ -1,15 +1,13 @@
 //! Compares random watches of the history that etcd still has.
 use std::time::Duration;
 
+use detcd_history::{Keys, Watch, WatchedEvent};
 use detcd_node::proto::etcdserverpb::{
     WatchProgressRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion,
 };
-use detcd_sim_core::{
-    history::{Keys, Watch, WatchedEvent},
-    model::Model,
-    workload::{Wire, convert},
-    world::seed::{Draw, Seed},
-};
+use detcd_oracle::model::Model;
+use detcd_sim_core::workload::{Wire, convert};
+use detcd_world::seed::{Draw, Seed};
 use tokio::{sync::mpsc, time::timeout};
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 

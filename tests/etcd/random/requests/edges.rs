@@ -1,13 +1,10 @@
 //! Changes the fields of a request to edge cases that the simulator's clients never produce. Many of the resulting
 //! requests are invalid.
-use detcd_sim_core::{
-    history::{
-        Compare, Delete, Field, Keys, Lease, Maintenance, NO_END, Put, Range, Request, SortBy, SortOrder, Text, Txn,
-        Watch,
-    },
-    model::{TTL_MAX, validity::OPERATIONS_MAX},
-    world::seed::{Draw, Seed},
+use detcd_history::{
+    Compare, Delete, Field, Keys, Lease, Maintenance, NO_END, Put, Range, Request, SortBy, SortOrder, Text, Txn, Watch,
 };
+use detcd_oracle::model::{TTL_MAX, validity::OPERATIONS_MAX};
+use detcd_world::seed::{Draw, Seed};
 
 /// The scenario for these requests. It has no locks, because their keys would bring the total above twelve. With more
 /// than twelve keys, etcd returns keys that tie in the sort order in an arbitrary order.

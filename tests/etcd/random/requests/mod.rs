@@ -3,13 +3,13 @@ mod edges;
 
 use std::collections::BTreeSet;
 
+use detcd_history::{Concurrency, Keys, Lease, Maintenance, NO_END, Outcome, Put, Request, Watch};
+use detcd_oracle::model::{Model, concurrency};
 use detcd_sim_core::{
-    history::{Concurrency, Keys, Lease, Maintenance, NO_END, Outcome, Put, Request, Watch},
-    model::{Model, concurrency},
     scenario::Scenario,
     workload::{Known, WorkloadOptions, draw_request},
-    world::seed::Seed,
 };
+use detcd_world::seed::Seed;
 
 use self::edges::Edges;
 

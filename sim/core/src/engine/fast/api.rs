@@ -10,16 +10,13 @@ use detcd_core::{
     },
     types::{LeaseId, Revision, Ticket, TraceId},
 };
+use detcd_history::{
+    Answer, Body, CHANGE_TRACE, Compact, Grant, KeyValue, Lease, OpId, OperationAnswer, Outcome, Request, TimeToLive,
+};
 use detcd_node::api::{check, status};
 
 use super::{Process, World};
-use crate::{
-    history::{
-        Answer, Body, CHANGE_TRACE, Compact, Grant, KeyValue, Lease, OpId, OperationAnswer, Outcome, Request,
-        TimeToLive,
-    },
-    workload::{convert, failure},
-};
+use crate::workload::{convert, failure};
 
 /// Converts a key or lease request into a command, if it is valid.
 fn command(request: &Request) -> Result<Command, RequestError> {

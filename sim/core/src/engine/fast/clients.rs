@@ -2,14 +2,14 @@
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use detcd_core::types::Revision;
+use detcd_history::{Event, NO_ANSWER, NO_CONNECTION, NodeNumber, OpId, Outcome, Request};
+use detcd_oracle::model::is_refusal;
+use detcd_world::clock::Delay;
 
 use super::{Due, World, machine::Work};
 use crate::{
-    history::{Event, NO_ANSWER, NO_CONNECTION, NodeNumber, OpId, Outcome, Request},
-    model::is_refusal,
     scenario::{Link, Scenario},
     workload::{Known, draw_request, unanswered},
-    world::clock::Delay,
 };
 
 pub struct Clients {

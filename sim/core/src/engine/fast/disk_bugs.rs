@@ -7,11 +7,11 @@ use detcd_core::{
     replica::{Recovered, Snapshot},
     types::PersistId,
 };
+use detcd_history::NodeNumber;
 use prost::Message as _;
 
 use crate::{
     engine::batch_disk::BatchDisk,
-    history::NodeNumber,
     injected_bugs::{InjectedBug, with_other_value},
 };
 

@@ -2,19 +2,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{replica::Input, types::MemberId};
+use detcd_history::{Event, NodeNumber, Text};
 
 use super::{Due, World};
 use crate::{
-    engine::{
-        injector,
-        injector::{FaultStats, FaultStatsMap, RETRY},
-    },
+    engine::injector::{self, FaultStats, FaultStatsMap, RETRY},
     faults::{
         Effect,
         context::change_count,
         quorum::{healthy, quorum_remains},
     },
-    history::{Event, NodeNumber, Text},
     monitor::target::Candidates,
     scenario::schedule::{PlannedFault, Schedule},
 };

@@ -11,19 +11,19 @@ use detcd_core::{
     state_machine::membership::Member,
     types::{Index, MemberId, Millis, PersistId},
 };
+use detcd_history::{Event, ExitKind, NodeNumber, OpId};
 use detcd_node::{config::CLUSTER_VERSION, driver::Step};
+use detcd_world::{
+    addresses::{client_url, peer_url},
+    clock::Delay,
+    seed::Seed,
+};
 
 use super::{Due, Process, World, contract::Contract, disk_bugs::DiskBug};
 use crate::{
     engine::batch_disk::{BatchDisk, Survivors},
-    history::{Event, ExitKind, NodeNumber, OpId},
     injected_bugs::InjectedBug,
     scenario::Scenario,
-    world::{
-        addresses::{client_url, peer_url},
-        clock::Delay,
-        seed::Seed,
-    },
 };
 
 /// The assumed size of an entry in the WAL.

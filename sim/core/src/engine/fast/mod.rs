@@ -24,7 +24,13 @@ use detcd_core::{
     replica::{Input, LongCommand, Snapshot},
     types::{MemberId, PersistId},
 };
-use rand_chacha::ChaCha8Rng;
+use detcd_history::{Event, NodeNumber, OpId, Outcome, Phase};
+use detcd_world::{
+    clock::Delay,
+    cluster::Wrap,
+    executor::SimTime,
+    seed::{ChaCha8Rng, Rng, Seed},
+};
 
 use self::{
     clients::Clients, contract::Ledger, faults::Faults, machine::Machine, network::Network, operator::Operator,
@@ -32,16 +38,9 @@ use self::{
 };
 use super::injector::FaultStatsMap;
 use crate::{
-    history::{Event, NodeNumber, OpId, Outcome, Phase},
     injected_bugs::InjectedBug,
     monitor::recorder::Recorder,
     scenario::{Scenario, schedule::Schedule},
-    world::{
-        clock::Delay,
-        cluster::Wrap,
-        executor::SimTime,
-        seed::{Rng, Seed},
-    },
 };
 
 /// The time limit for the operator to finish a change after the faults have ended, in election timeouts.

@@ -6,14 +6,11 @@ use detcd_core::{
     replica::{Input, Snapshot},
     types::MemberId,
 };
+use detcd_history::NodeNumber;
+use detcd_world::clock::{Delay, happens};
 
 use super::{Due, Process, World};
-use crate::{
-    history::NodeNumber,
-    monitor::target::NODES_MAX,
-    scenario::Link,
-    world::clock::{Delay, happens},
-};
+use crate::{monitor::target::NODES_MAX, scenario::Link};
 
 /// A duplicate message is late by up to this many election timeouts.
 const COPY_ELECTIONS_MAX: u32 = 3;

@@ -10,9 +10,9 @@ use detcd_core::{
     },
     types::{MemberId, Ticket, TraceId},
 };
+use detcd_history::{CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer};
 
 use super::{Due, Process, World, machine::described};
-use crate::history::{CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer};
 
 /// The time for which the operator waits for an answer, in election timeouts.
 const PATIENCE: u32 = 3;

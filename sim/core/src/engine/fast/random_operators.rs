@@ -13,13 +13,13 @@ use detcd_core::{
     },
     types::{MemberId, Ticket},
 };
+use detcd_history::NodeNumber;
 
 use super::{
     Due, World,
     machine::described,
     operator::{Step, returned},
 };
-use crate::history::NodeNumber;
 
 #[derive(Default)]
 pub struct RandomOperators {

@@ -5,13 +5,11 @@ use detcd_core::{
     types::{Revision, StreamId, WatchId},
     watch::{self, Canceled, Create, Filter, Payload, Request, WatchUpdate},
 };
+use detcd_history::{Event, Keys, NodeNumber, Watch, Watched, WatchedEvent, WatcherId};
+use detcd_world::seed::Seed;
 
 use super::{Process, World, api::key_value};
-use crate::{
-    history::{Event, Keys, NodeNumber, Watch, Watched, WatchedEvent, WatcherId},
-    workload::{WorkloadOptions, convert, draw_watched_keys},
-    world::seed::Seed,
-};
+use crate::workload::{WorkloadOptions, convert, draw_watched_keys};
 
 /// In each round, a watcher picks one of this many actions at random. One cancels the watch, one moves to another node,
 /// and one asks for progress. The others do nothing.

@@ -1,14 +1,12 @@
 //! An operator prepares a downgrade to etcd 3.5, and then cancels it.
+use detcd_world::addresses::client_url;
 use tonic::async_trait;
 
 use super::{
     HARMLESS,
     exchange::{Exchange, is_excuse},
 };
-use crate::{
-    faults::{Fault, Injection, Properties},
-    world::addresses::client_url,
-};
+use crate::faults::{Fault, Injection, Properties};
 
 /// The number of election timeouts that the last request may take after the end of the fault.
 const CANCEL_ELECTIONS: u32 = 2;

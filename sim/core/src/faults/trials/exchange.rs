@@ -6,6 +6,7 @@ use detcd_node::{
     api::TRACE_KEY,
     runtime::host::{ConnectionKind, Net},
 };
+use detcd_world::executor;
 use flate2::{Compression, write::GzEncoder};
 use http::HeaderMap;
 use http_body_util::{BodyExt, Full};
@@ -15,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Status, body::Body};
 use tower::ServiceExt;
 
-use crate::{workload::Channel, world::executor};
+use crate::workload::Channel;
 
 /// The trace id that all these requests carry. Without a trace id, a write would look like a write that the member
 /// makes by itself.

@@ -16,11 +16,10 @@ mod odd_requests;
 mod rehearsal;
 mod stage;
 
+use detcd_history::{Event, Text};
+
 use super::{Fault, Injection, Properties, Targets};
-use crate::{
-    fields::Span,
-    history::{Event, Text},
-};
+use crate::fields::Span;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![

@@ -2,6 +2,7 @@
 //! running.
 use std::sync::LazyLock;
 
+use detcd_world::addresses::{client_url, metrics_url, peer_url};
 use serde::Deserialize;
 use tonic::async_trait;
 
@@ -12,7 +13,6 @@ use super::{
 use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
     fields::Span,
-    world::addresses::{client_url, metrics_url, peer_url},
 };
 
 /// The timeout of a request, in election timeouts.

@@ -6,8 +6,7 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::MemberId,
 };
-
-use crate::history::NodeNumber;
+use detcd_history::NodeNumber;
 
 #[derive(Debug, Default)]
 pub struct ClusterView {

@@ -14,6 +14,18 @@ use std::{fmt, fmt::Debug, fs::File, hash::Hash, sync::Arc, time::Duration};
 
 use detcd_core::event::NodeEvent;
 use detcd_guest::SystemCall;
+use detcd_history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped, Text};
+use detcd_oracle::{
+    checkers::Checkers,
+    describe::{self, Subject, names::Names},
+};
+use detcd_world::{
+    addresses::host_of,
+    disk::{DiskEvent, DiskObserver, Unsynced},
+    executor::SimTime,
+    net::{NetEvent, NetObserver},
+    observer::WorldObserver,
+};
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
@@ -26,19 +38,6 @@ use super::{
     target::Target,
     trigger::{Point, Trigger},
     watchdog,
-};
-use crate::{
-    checkers::Checkers,
-    describe,
-    describe::{Subject, names::Names},
-    history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped, Text},
-    world::{
-        addresses::host_of,
-        disk::{DiskEvent, DiskObserver, Unsynced},
-        executor::SimTime,
-        net::{NetEvent, NetObserver},
-        observer::WorldObserver,
-    },
 };
 
 /// The initial capacity of the history, in events. It is large because reserved memory costs nothing until it is

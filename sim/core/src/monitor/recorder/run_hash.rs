@@ -13,7 +13,8 @@ use std::{
     io::{BufWriter, Write as _},
 };
 
-use crate::{history::Nanos, world::executor};
+use detcd_history::Nanos;
+use detcd_world::executor;
 
 /// The number of events between two samples of the executor's random generator.
 const DRAW_EVENTS: u64 = 1_000;

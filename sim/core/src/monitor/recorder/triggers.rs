@@ -1,15 +1,13 @@
 //! Triggers that wait for a node's event, so that a fault can start at exactly that moment.
 use std::collections::BTreeMap;
 
+use detcd_history::NodeNumber;
 use futures::channel::oneshot;
 
 use super::cluster_view::ClusterView;
-use crate::{
-    history::NodeNumber,
-    monitor::{
-        target::Target,
-        trigger::{Point, Trigger},
-    },
+use crate::monitor::{
+    target::Target,
+    trigger::{Point, Trigger},
 };
 
 #[derive(Default)]

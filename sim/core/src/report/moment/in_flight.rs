@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_core::event::NodeEvent;
-
-use crate::history::Nanos;
+use detcd_history::Nanos;
 
 #[derive(Default)]
 pub struct InFlight {

@@ -11,14 +11,12 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::MemberId,
 };
+use detcd_history::{Event, Nanos, NodeNumber, OpId, Request, Stamped, Text, Watched, WatcherId};
+use detcd_oracle::describe;
 
 use self::{
     in_flight::{InFlight, Message},
     programs::Programs,
-};
-use crate::{
-    describe,
-    history::{Event, Nanos, NodeNumber, OpId, Request, Stamped, Text, Watched, WatcherId},
 };
 
 /// The role that is shown for a member whose process is not running.
@@ -273,7 +271,7 @@ fn describe_messages(((from, to), open): ((u64, u64), &VecDeque<Message>)) -> Ve
     lines
 }
 
-/// Formats a member's id so that [`Names`](crate::describe::names::Names) can replace it.
+/// Formats a member's id so that [`Names`](detcd_oracle::describe::names::Names) can replace it.
 struct Id(u64);
 
 impl fmt::Display for Id {

@@ -4,7 +4,7 @@ use std::{
     fmt,
 };
 
-use crate::history::{Nanos, ProgramEvent, Text};
+use detcd_history::{Nanos, ProgramEvent, Text};
 
 #[derive(Default)]
 pub struct Programs(BTreeMap<Text, Program>);

@@ -2,9 +2,8 @@
 //! timeline. If the end of a span is 0, the span does not end.
 use std::collections::BTreeMap;
 
+use detcd_history::{Event, ProgramEvent, Stamped, Text};
 use serde::Serialize;
-
-use crate::history::{Event, ProgramEvent, Stamped, Text};
 
 #[derive(Default, Serialize)]
 pub struct Lane {

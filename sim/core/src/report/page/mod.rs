@@ -11,6 +11,8 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use detcd_history::{Event, NodeNumber, Outcome, Stamped};
+use detcd_oracle::describe::{self, names::Names};
 use flate2::{Compression, write::GzEncoder};
 use serde::Serialize;
 
@@ -21,12 +23,7 @@ use super::{
     summary::Summary,
     symptom::{Symptom, What, convinces_most, symptoms},
 };
-use crate::{
-    describe,
-    describe::names::Names,
-    engine::{injector::FaultStats, runner::Run},
-    history::{Event, NodeNumber, Outcome, Stamped},
-};
+use crate::engine::{injector::FaultStats, runner::Run};
 
 /// The page as it was built from `sim/page`.
 const PAGE: &str = include_str!("../../../../page/dist/page.html");

@@ -16,13 +16,13 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::{Index, PersistId, RequestId},
 };
-
-pub use self::programs::{failed_program, is_of_program, of_programs};
-use crate::{
+use detcd_history::{Event, NodeNumber, OpId, Stamped};
+use detcd_oracle::{
     checkers::Violation,
     describe::{self, Subject},
-    history::{Event, NodeNumber, OpId, Stamped},
 };
+
+pub use self::programs::{failed_program, is_of_program, of_programs};
 
 /// The events of the story, in their order, up to the violation. Empty if the violation does not say what it is about.
 pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'a Stamped> {
@@ -228,9 +228,9 @@ fn index_of_revision(history: &[Stamped], wanted: i64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use detcd_core::types::{MemberId, Term, TraceId};
+    use detcd_history::{Nanos, Outcome};
 
     use super::*;
-    use crate::history::{Nanos, Outcome};
 
     #[test]
     fn the_story_has_the_confirmation_the_crash_and_the_loss() {

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
+use detcd_history::{Event, ProgramEvent, Stamped, Text};
 
-use crate::{
-    history::{Event, ProgramEvent, Stamped, Text},
-    programs::MARK,
-};
+use crate::programs::MARK;
 
 /// The number of recent turning points that are shown. Faults and changes of a holder are examples of turning points.
 const TURNS_SHOWN: usize = 10;

@@ -5,11 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
-
-use crate::{
-    describe,
-    history::{Event, Grant, Keys, Lease, NodeNumber, OpId, Put, Request, Stamped, Text},
-};
+use detcd_history::{Event, Grant, Keys, Lease, NodeNumber, OpId, Put, Request, Stamped, Text};
+use detcd_oracle::describe;
 
 /// The calls, keys and leases that the requests of a story refer to.
 #[derive(Default)]
@@ -179,9 +176,9 @@ pub fn faults(history: &[Stamped], begin: u64, members: Option<&BTreeSet<NodeNum
 #[cfg(test)]
 mod tests {
     use detcd_core::types::{LeaseId, RequestId};
+    use detcd_history::{Nanos, Range};
 
     use super::*;
-    use crate::history::{Nanos, Range};
 
     #[test]
     fn leases_of_the_keys_are_told_if_they_end_meanwhile() {

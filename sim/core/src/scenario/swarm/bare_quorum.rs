@@ -1,8 +1,9 @@
 //! Runs in which the leader fails just after a member that has missed writes comes back. The remaining members are only
 //! just a quorum, so the election needs the vote of the lagging member, which cannot win the election itself. Random
 //! faults rarely produce this, because they give such a member time to catch up.
+use detcd_world::seed::Seed;
+
 use super::{Election, bursts::frame, fault_list};
-use crate::world::seed::Seed;
 
 const ROUNDS: u64 = 4;
 

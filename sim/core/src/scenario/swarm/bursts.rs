@@ -1,10 +1,11 @@
 //! Runs whose load comes in bursts, with a fault at a chosen moment of each burst. A steady, moderate load hides two
 //! kinds of bugs: those with a window so short that few calls fall into it, and stalls that the next call ends.
+use detcd_world::seed::{Draw, Seed};
+
 use super::{
     Election, fault_list, scaled,
     settings::{LOG_TAILS, limits, member_options},
 };
-use crate::world::seed::{Draw, Seed};
 
 /// Faults that lose the messages that are in flight when the load ends.
 const LOSING: [&str; 5] = [

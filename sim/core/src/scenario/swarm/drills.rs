@@ -1,7 +1,8 @@
 //! Runs that consist almost entirely of scripts. Beside a single idle member, scripts take little time, so a run can
 //! have many of them.
+use detcd_world::seed::Seed;
+
 use super::fault_list;
-use crate::world::seed::Seed;
 
 /// The drills, each with the milliseconds that it may take.
 const DRILLS: [(&str, u64); 5] = [

@@ -1,9 +1,10 @@
 //! The swarm of the fast world. Its runs are longer, and have more faults.
+use detcd_world::seed::{Draw, Seed};
+
 use super::{
     Election, scaled,
     settings::{LOG_TAILS, SMALL_LIMITS},
 };
-use crate::world::seed::{Draw, Seed};
 
 const FAULTS: [&str; 18] = [
     "kind = 'power_loss'",

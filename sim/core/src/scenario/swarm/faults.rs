@@ -1,6 +1,7 @@
 //! Picks any combination of faults that a cluster must survive.
+use detcd_world::seed::Draw;
+
 use super::{Election, scaled};
-use crate::world::seed::Draw;
 
 /// Faults that neither stop nodes nor destroy their data. They are combined with all others. `5E` stands for five
 /// election timeouts.

@@ -1,6 +1,7 @@
 //! Picks the clients' load for a mixed run. A feature that is enabled is used often, so that its rare cases occur too.
+use detcd_world::seed::Draw;
+
 use super::Election;
-use crate::world::seed::Draw;
 
 /// The access control settings of a run. It is off in most runs.
 #[derive(Clone, Copy, Default)]

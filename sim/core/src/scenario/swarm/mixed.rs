@@ -1,4 +1,6 @@
 //! Runs with any settings and any load.
+use detcd_world::seed::{Draw, Seed};
+
 use super::{
     Election, fault_list, faults,
     load::{Load, Users},
@@ -6,7 +8,6 @@ use super::{
     settings::{LOG_TAILS, limits, member_options, retransmissions, upkeep},
     themes::Theme,
 };
-use crate::world::seed::{Draw, Seed};
 
 /// Generates the scenario. Without a theme it may have any faults.
 pub fn draw(seed: u64, theme: Option<&Theme>) -> String {

@@ -24,8 +24,9 @@ mod settings;
 mod storm;
 mod themes;
 
+use detcd_world::seed::Seed;
+
 use super::World;
-use crate::world::seed::Seed;
 
 /// The election timeout, in milliseconds. Most other times are chosen in proportion to it, so that elections and faults
 /// are as frequent as the cluster can bear.

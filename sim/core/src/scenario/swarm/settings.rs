@@ -1,6 +1,7 @@
 //! The settings of members and of their network.
+use detcd_world::seed::Draw;
+
 use super::Election;
-use crate::world::seed::Draw;
 
 /// Picks the retransmission settings. The first retransmission comes soon, as usual. After that, connections either
 /// retry as long as Linux does, or give up within the run.

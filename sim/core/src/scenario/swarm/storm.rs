@@ -2,11 +2,12 @@
 //!
 //! Their clients do little, so that the time goes into elections. The timing checkers can judge only once the storm is
 //! over.
+use detcd_world::seed::Seed;
+
 use super::{
     Election, scaled,
     settings::{LOG_TAILS, limits, member_options, retransmissions},
 };
-use crate::world::seed::Seed;
 
 /// Faults that end a leader's term. Such a fault occurs once in every two election timeouts.
 const DEPOSING: [&str; 4] =

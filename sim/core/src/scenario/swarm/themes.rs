@@ -1,7 +1,8 @@
 //! Themes, which are faults that belong together. Some code matters only if two or three of them coincide, which random
 //! faults seldom do.
+use detcd_world::seed::Draw;
+
 use super::{Election, scaled, settings::LOG_TAILS};
-use crate::world::seed::Draw;
 
 pub struct Theme {
     pub nodes: &'static [u64],

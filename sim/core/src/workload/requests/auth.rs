@@ -1,10 +1,9 @@
 //! Generates random requests about users and roles. More is granted than revoked, and access control is mostly enabled.
+use detcd_history::{Auth, Keys, Permission, ROOT};
+use detcd_oracle::model::concurrency;
+
 use super::Drawing;
-use crate::{
-    history::{Auth, Keys, Permission, ROOT},
-    model::concurrency,
-    workload::accounts::{PASSWORDS, role, user},
-};
+use crate::workload::accounts::{PASSWORDS, role, user};
 
 impl Drawing<'_> {
     pub(super) fn auth(&mut self) -> Auth {

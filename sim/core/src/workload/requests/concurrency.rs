@@ -1,7 +1,8 @@
 //! Generates random requests about one lock and one election. Their keys sort before the keys that other requests
 //! write.
+use detcd_history::{Concurrency, Contender, Request};
+
 use super::Drawing;
-use crate::history::{Concurrency, Contender, Request};
 
 pub(super) const LOCK: &str = "job";
 pub(super) const ELECTION: &str = "boss";

@@ -1,6 +1,7 @@
 //! Generates random requests of operators and their monitoring.
+use detcd_history::{Alarm, AlarmKind, Maintenance, Page};
+
 use super::Drawing;
-use crate::history::{Alarm, AlarmKind, Maintenance, Page};
 
 /// The share of all calls that try to disarm an alarm while one is raised.
 const DISARMING_PERCENT: u64 = 25;

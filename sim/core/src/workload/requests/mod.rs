@@ -7,14 +7,13 @@ mod concurrency;
 mod maintenance;
 mod rare;
 
-use super::{Known, Mix, WorkloadOptions, edges, keys_end};
-use crate::{
-    history::{
-        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
-        SortOrder, Text, Txn,
-    },
-    world::seed::{Draw, Seed},
+use detcd_history::{
+    Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
+    SortOrder, Text, Txn,
 };
+use detcd_world::seed::{Draw, Seed};
+
+use super::{Known, Mix, WorkloadOptions, edges, keys_end};
 
 /// One value in this many is long.
 const LONG_VALUES: u64 = 12;
@@ -317,12 +316,13 @@ impl Drawing<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
+    use detcd_oracle::{
         describe,
         model::{Refusal, validity},
-        scenario::Scenario,
     };
+
+    use super::*;
+    use crate::scenario::Scenario;
 
     fn requests(count: u64) -> Vec<Request> {
         let scenario = Scenario::parse(

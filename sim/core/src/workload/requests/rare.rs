@@ -1,9 +1,8 @@
 //! Generates random requests with fields that few clients set, and with edge-case values.
+use detcd_history::{Compact, Compare, Field, Grant, Keys, Lease, Put, Range, Request, TimeToLive, Txn};
+use detcd_oracle::model::{TTL_MAX, validity::OPERATIONS_MAX};
+
 use super::Drawing;
-use crate::{
-    history::{Compact, Compare, Field, Grant, Keys, Lease, Put, Range, Request, TimeToLive, Txn},
-    model::{TTL_MAX, validity::OPERATIONS_MAX},
-};
 
 /// The ids of leases that never expire. They are granted and revoked again and again.
 const LASTING_LEASES: [i64; 2] = [7, -7];

@@ -1,4 +1,5 @@
 //! Calls of the Auth service.
+use detcd_history::{Answer, Auth, Body, Keys, Permission, Text};
 use detcd_node::proto::{
     authpb::{self, permission::Type},
     etcdserverpb::{self as pb, auth_client::AuthClient},
@@ -9,7 +10,6 @@ use super::{
     super::convert::{bytes, end, text},
     Wire, answer,
 };
-use crate::history::{Answer, Auth, Body, Keys, Permission, Text};
 
 pub async fn send(wire: &Wire, request: &Auth) -> Result<Answer, Status> {
     if request.changes() {

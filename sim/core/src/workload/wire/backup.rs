@@ -11,10 +11,11 @@ use detcd_core::{
         backend::{Builder, Status, StatusFold},
     },
 };
+use detcd_history::{Alarm, Body};
 use sha2::{Digest, Sha256};
 
 use super::sorted;
-use crate::history::{Alarm, Body, store_digest};
+use crate::monitor::store_digest;
 
 pub fn read(parts: &[SnapshotResponse]) -> Result<Body, Box<dyn Error>> {
     let StateMachine { store, leases, alarms, .. } = restore(&join(parts)?)?;

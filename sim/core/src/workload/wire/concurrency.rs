@@ -1,19 +1,17 @@
 //! Calls of the services for locks and elections.
 use std::time::Duration;
 
+use detcd_history::{Answer, Body, Concurrency, Contender, Text};
 use detcd_node::proto::{
     v3electionpb::{self as election, election_client::ElectionClient},
     v3lockpb::{self as lock, lock_client::LockClient},
 };
+use detcd_world::executor;
 use tonic::Status;
 
 use super::{
     super::convert::{bytes, key_value, text},
     Wire, answer, without_header,
-};
-use crate::{
-    history::{Answer, Body, Concurrency, Contender, Text},
-    world::executor,
 };
 
 pub async fn send(wire: &Wire, request: &Concurrency) -> Result<Answer, Status> {

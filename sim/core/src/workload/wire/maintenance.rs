@@ -1,4 +1,5 @@
 //! Calls of operators and their monitoring.
+use detcd_history::{Alarm, AlarmKind, Answer, Body, Maintenance, Page, REVISION_METRIC, RaftStatus};
 use detcd_node::proto::{
     etcdserverpb::{
         self as pb, alarm_request::AlarmAction, cluster_client::ClusterClient, maintenance_client::MaintenanceClient,
@@ -10,7 +11,6 @@ use tonic::Status;
 use tower::ServiceExt;
 
 use super::{Wire, answer, backup, sorted, without_header};
-use crate::history::{Alarm, AlarmKind, Answer, Body, Maintenance, Page, REVISION_METRIC, RaftStatus};
 
 /// Texts with which a page says that the member cannot read. Such a page counts as a failed call, like any other read
 /// that fails.

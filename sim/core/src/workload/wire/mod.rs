@@ -4,7 +4,9 @@ mod backup;
 mod concurrency;
 mod maintenance;
 
+use detcd_history::{Answer, Body, Compact, Grant, Lease, NO_CONNECTION, OpId, Outcome, Range, Request, TimeToLive};
 use detcd_node::{api::TRACE_KEY, proto::etcdserverpb as pb};
+use detcd_oracle::model::is_refusal;
 use futures::stream;
 use http::Uri;
 use pb::{kv_client::KvClient, lease_client::LeaseClient};
@@ -12,10 +14,6 @@ use prost::Message;
 use tonic::{Code, Status, metadata::MetadataValue};
 
 use super::{Channel, convert, gateway::UNREADABLE};
-use crate::{
-    history::{Answer, Body, Compact, Grant, Lease, NO_CONNECTION, OpId, Outcome, Range, Request, TimeToLive},
-    model::is_refusal,
-};
 
 /// The connection and the metadata with which one call is sent to its member.
 pub struct Wire {

@@ -7,10 +7,9 @@ use std::{
     sync::LazyLock,
 };
 
+use detcd_world::addresses::node_ip;
 use flate2::read::GzDecoder;
 use serde::Deserialize;
-
-use crate::world::addresses::node_ip;
 
 /// The clusters, each with a name such as `3.5.1-promoted`.
 pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack);

@@ -6,12 +6,18 @@
 use std::path::Path;
 
 use detcd_core::{event::NodeEvent, format::bbolt::CHECKSUM_PLACE, types::Index};
+use detcd_history::{Body, Event};
 use detcd_node::config::Config;
+use detcd_oracle::describe;
+use detcd_world::{
+    addresses::{node_ip, peer_url},
+    disk::{Image, SimDisk},
+    seed::Seed,
+};
 use tonic::async_trait;
 
 use super::script::{RECOVERY, Script};
 use crate::{
-    describe,
     faults::{
         Fault, FaultFields, Injection, Properties,
         trials::{
@@ -27,12 +33,6 @@ use crate::{
         },
     },
     fields::Span,
-    history::{Body, Event},
-    world::{
-        addresses::{node_ip, peer_url},
-        disk::{Image, SimDisk},
-        seed::Seed,
-    },
 };
 
 /// The percentage of rounds in which the copy's files are first converted to format 1.

@@ -1,15 +1,13 @@
 //! The scripts in `sim/data/drills`.
 use std::{iter, sync::LazyLock};
 
+use detcd_world::seed::Seed;
 use serde::Deserialize;
 
-use crate::{
-    faults::trials::stage::{
-        Stage,
-        flag::Flag,
-        step::{self, Step},
-    },
-    world::seed::Seed,
+use crate::faults::trials::stage::{
+    Stage,
+    flag::Flag,
+    step::{self, Step},
 };
 
 macro_rules! scripts {

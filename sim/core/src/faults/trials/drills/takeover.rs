@@ -2,7 +2,13 @@
 //! backups.
 use std::path::Path;
 
+use detcd_history::{Body, NodeNumber};
 use detcd_node::config::Config;
+use detcd_oracle::describe;
+use detcd_world::{
+    addresses::{node_ip, peer_url},
+    seed::Seed,
+};
 use tonic::async_trait;
 
 use super::{
@@ -10,7 +16,6 @@ use super::{
     script::{BACKUPS, Need, Script, TAKEOVER},
 };
 use crate::{
-    describe,
     faults::{
         Fault, FaultFields, Injection, Properties,
         trials::{
@@ -19,11 +24,6 @@ use crate::{
         },
     },
     fields::Span,
-    history::{Body, NodeNumber},
-    world::{
-        addresses::{node_ip, peer_url},
-        seed::Seed,
-    },
 };
 
 /// One in this many rounds starts from directories that were restored from a backup.

@@ -13,19 +13,17 @@ use detcd_core::{
     state_machine::backend::BUCKETS,
     types::{Index, Term},
 };
+use detcd_history::NodeNumber;
 use detcd_node::storage::directory_id::Beginning;
+use detcd_world::{addresses::peer_url, disk::SimDisk, forged_log::frames};
 use serde::Deserialize;
 use serde_json::json;
 use toml::{Value, toml};
 
 use super::data::bytes;
-use crate::{
-    faults::trials::stage::{
-        damage::{self, DB, LOG, SNAPSHOTS},
-        files::identify,
-    },
-    history::NodeNumber,
-    world::{addresses::peer_url, disk::SimDisk, forged_log::frames},
+use crate::faults::trials::stage::{
+    damage::{self, DB, LOG, SNAPSHOTS},
+    files::identify,
 };
 
 const INDEX: i64 = 5;

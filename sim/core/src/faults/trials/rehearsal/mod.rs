@@ -9,7 +9,12 @@ mod data;
 mod directory;
 mod script;
 
+use detcd_history::NodeNumber;
 use detcd_node::config::Config;
+use detcd_world::{
+    addresses::{node_ip, peer_url},
+    cluster::BCRYPT_COST,
+};
 use tonic::async_trait;
 
 use self::script::{SCRIPTS, Script};
@@ -20,11 +25,6 @@ use super::{
 use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
     fields::Span,
-    history::NodeNumber,
-    world::{
-        addresses::{node_ip, peer_url},
-        cluster::BCRYPT_COST,
-    },
 };
 
 const FIRST: usize = 0;

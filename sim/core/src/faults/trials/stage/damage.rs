@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use detcd_core::format::wal::{Reader, Record, Writer};
 use detcd_node::runtime::host::Open;
-use xxhash_rust::xxh3::Xxh3;
-
-use crate::world::{
+use detcd_world::{
     disk::{SECTOR, SimDisk},
     seed::Draw,
 };
+use xxhash_rust::xxh3::Xxh3;
 
 pub const MEMBER_DIR: &str = "/data/member";
 pub const LOG: &str = "/data/member/wal";

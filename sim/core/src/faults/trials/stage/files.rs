@@ -7,12 +7,12 @@ use detcd_core::{
     types::{Index, Term},
 };
 use detcd_node::storage::directory_id::{Beginning, DirectoryId};
+use detcd_world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 
 use super::{
     damage::{self, DB, LOG, MEMBER_DIR, SNAPSHOTS},
     member::Member,
 };
-use crate::world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 
 pub fn names(disk: &SimDisk, dir: &str) -> Vec<String> {
     disk.names(Path::new(dir)).unwrap_or_default()

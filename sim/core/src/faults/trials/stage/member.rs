@@ -2,22 +2,20 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_core::{event::NodeEvent, limits::Limits};
+use detcd_history::{Body, Keys, Maintenance, OpId, Outcome, Put, Range, Request};
 use detcd_node::{config::Config, runtime::host::Net};
+use detcd_oracle::describe;
+use detcd_world::{
+    disk::{FaultSpan, Image, IoKind, Paths},
+    executor,
+    isolated::{IsolatedMachine, Progress},
+    seed::Draw,
+};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{damage, flag::Flag};
-use crate::{
-    describe,
-    history::{Body, Keys, Maintenance, OpId, Outcome, Put, Range, Request},
-    workload::{Channel, Wire},
-    world::{
-        disk::{FaultSpan, Image, IoKind, Paths},
-        executor,
-        isolated::{IsolatedMachine, Progress},
-        seed::Draw,
-    },
-};
+use crate::workload::{Channel, Wire};
 
 /// The time limit for a starting member to serve or to exit. A member that has done neither by then never will.
 pub const PATIENCE: Duration = Duration::from_secs(3);

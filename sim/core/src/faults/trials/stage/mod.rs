@@ -16,10 +16,17 @@ pub mod step;
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
+use detcd_history::NodeNumber;
 use detcd_node::{
     config::{ClusterState, Config, InitialMember},
     runtime::host::Memory,
     upkeep::move_check::{self, Finding},
+};
+use detcd_world::{
+    addresses::{node_ip, peer_url},
+    executor::SimTime,
+    isolated::IsolatedNet,
+    seed::{Draw, Seed},
 };
 
 use self::{
@@ -28,16 +35,7 @@ use self::{
     member::{Member, PATIENCE},
     step::{Action, MoveCheck, On, Step},
 };
-use crate::{
-    faults::Injection,
-    history::NodeNumber,
-    world::{
-        addresses::{node_ip, peer_url},
-        executor::SimTime,
-        isolated::IsolatedNet,
-        seed::{Draw, Seed},
-    },
-};
+use crate::faults::Injection;
 
 /// The interval at which a waiting step polls the members.
 const POLL: Duration = Duration::from_millis(2);

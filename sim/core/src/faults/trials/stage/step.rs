@@ -1,9 +1,10 @@
 //! The steps of a script. In an expected text `…` stands for anything, and ` | ` separates alternatives that are all
 //! accepted.
+use detcd_world::seed::Draw;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{flag::Flag, member::Question, restore::Backup};
-use crate::{faults::trials::exchange::Exchange, world::seed::Draw};
+use crate::faults::trials::exchange::Exchange;
 
 /// One step of a script. It has exactly one of `act`, `send`, `steps` and `one_of`.
 #[derive(Debug, Default, Deserialize)]
@@ -208,8 +209,9 @@ impl Step {
 mod tests {
     use std::collections::BTreeSet;
 
+    use detcd_world::seed::Seed;
+
     use super::*;
-    use crate::world::seed::Seed;
 
     /// Every way in which these steps can be played, each as the numbers of the played steps.
     fn ways(steps: &str) -> Vec<String> {

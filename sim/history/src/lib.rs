@@ -1,0 +1,556 @@
+//! The history of a run: one ordered stream of events from the clients, the operator, the nodes and the fault
+//! injection.
+//!
+//! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. Requests and
+//! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
+//! checks. All that a checker can name of the node is in [`node`].
+mod auth;
+mod concurrency;
+pub mod failure;
+mod keys;
+mod machines;
+mod maintenance;
+pub mod node;
+pub mod outcome;
+mod program;
+mod request;
+mod watch;
+
+use std::{fmt, sync::Arc};
+
+use detcd_core::event::NodeEvent;
+
+pub use self::{
+    auth::{Auth, Identity, Permission, ROOT, Token},
+    concurrency::{Concurrency, Contender},
+    keys::{Keys, NO_END},
+    machines::{ExitKind, Host, NodeNumber, Peer},
+    maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
+    program::ProgramEvent,
+    request::{
+        Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
+        TimeToLive, Txn,
+    },
+    watch::{Watch, Watched, WatchedEvent, WatcherId},
+};
+
+/// Nanoseconds of simulated time since the run began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Nanos(pub u64);
+
+impl fmt::Display for Nanos {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.6}s", self.0 as f64 / 1e9)
+    }
+}
+
+/// The number of the first client that watches.
+pub const WATCH_CLIENTS_FROM: u64 = 100;
+
+/// The id of one call of one client. It is sent with the request as the request's trace id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpId(pub u64);
+
+impl OpId {
+    /// Creates the id of a client's call. `call` counts the client's calls, from 1.
+    pub fn new(client: u64, call: u64) -> OpId {
+        OpId(client << 32 | call)
+    }
+
+    pub fn client(self) -> u64 {
+        self.0 >> 32
+    }
+
+    pub fn call(self) -> u64 {
+        self.0 & u64::from(u32::MAX)
+    }
+}
+
+/// Formats the id, such as `c4#6` for the sixth call of client 4.
+impl fmt::Display for OpId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "c{}#{}", self.client(), self.call())
+    }
+}
+
+impl fmt::Debug for OpId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Marks the trace ids of the operator's calls. The remaining bits are the call's number.
+pub const CHANGE_TRACE: u64 = 1 << 63;
+
+pub type Text = Arc<str>;
+
+/// A version of a key, as a client sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KeyValue {
+    pub key: Text,
+    pub value: Text,
+    pub created: i64,
+    pub modified: i64,
+    pub version: i64,
+    /// The id of the key's lease, or 0 for none.
+    pub lease: i64,
+}
+
+impl KeyValue {
+    pub fn is_deletion(&self) -> bool {
+        self.version == 0
+    }
+}
+
+/// A hash of a set of versions of keys. It does not depend on their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Content(pub u64);
+
+impl Content {
+    /// Adds one version of a key. `alive` holds its value, create revision, version and lease, and is `None` for a
+    /// deletion.
+    pub fn add(&mut self, key: &[u8], modified: i64, alive: Option<(&[u8], i64, i64, i64)>) {
+        let (value, created, version, lease) = alive.unwrap_or_default();
+        let numbers = [modified, created, version, lease, i64::from(alive.is_some()), key.len() as i64];
+        let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().chain(value).copied());
+        let hash =
+            bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        self.0 = self.0.wrapping_add(hash ^ hash >> 29);
+    }
+}
+
+/// A successful response: the id of the member that responded, its store's revision, its term, and the result. Fields
+/// that the response lacks are 0.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answer {
+    pub member: u64,
+    pub revision: i64,
+    pub term: u64,
+    pub body: Body,
+}
+
+/// The result in a successful response. Lists that etcd returns in no particular order are sorted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Body {
+    Put {
+        previous: Option<KeyValue>,
+    },
+    Range {
+        kvs: Vec<KeyValue>,
+        count: i64,
+        more: bool,
+    },
+    Delete {
+        deleted: i64,
+        previous: Vec<KeyValue>,
+    },
+    /// `responses` has the answers to the operations that were executed.
+    Txn {
+        succeeded: bool,
+        responses: Vec<OperationAnswer>,
+    },
+    Grant {
+        lease: i64,
+        ttl: i64,
+    },
+    Revoke,
+    Compact,
+    /// The answer to a lease renewal. `ttl` is 0 if there is no such lease.
+    Renew {
+        ttl: i64,
+    },
+    /// The times are in seconds. If there is no such lease, `granted` is 0 and `left` is -1.
+    TimeToLive {
+        granted: i64,
+        left: i64,
+        keys: Vec<Text>,
+    },
+    Leases(Vec<i64>),
+    /// The client holds the lock.
+    Lock {
+        key: Text,
+    },
+    /// The client has won the election.
+    Campaign {
+        contender: Contender,
+        key: Text,
+        created: i64,
+    },
+    Leader(KeyValue),
+    /// The observed leaders, each with the revision in its response's header.
+    Observed(Vec<(i64, KeyValue)>),
+    Status {
+        raft: RaftStatus,
+        is_learner: bool,
+        errors: Vec<String>,
+    },
+    Members {
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+    Alarms(Vec<Alarm>),
+    HashKv {
+        hash: u32,
+        compacted: i64,
+        revision: i64,
+    },
+    /// The content of a backup. Each lease comes with its TTL.
+    Snapshot {
+        revision: i64,
+        content: Content,
+        leases: Vec<(i64, i64)>,
+        alarms: Vec<Alarm>,
+    },
+    Page {
+        status: u16,
+        lines: Vec<String>,
+    },
+    AuthStatus {
+        is_enabled: bool,
+        revision: u64,
+    },
+    /// The answer to a login.
+    Token(Text),
+    /// The names of users or roles.
+    Names(Vec<Text>),
+    Permissions(Vec<Permission>),
+    /// The answer has nothing else that can be checked.
+    Done,
+    /// An answer that no correct member gives, for this reason.
+    Malformed(String),
+}
+
+impl Body {
+    pub fn page(status: u16, text: &str) -> Body {
+        let mut lines: Vec<_> = text.trim_end().lines().map(str::to_owned).collect();
+        lines.sort();
+        Body::Page { status, lines }
+    }
+}
+
+/// The answer to one operation of a transaction, with the revision of the store after it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OperationAnswer {
+    pub revision: i64,
+    pub body: Body,
+}
+
+/// The client's reason for giving up a call.
+pub const NO_ANSWER: &str = "no answer in time";
+/// The prefix of the error that a call gets when its client stops waiting for a lock or an election.
+pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
+/// The prefix of the error of a call that was not sent, because the client could not connect.
+pub const NO_CONNECTION: &str = "no connection";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Ok(Answer),
+    /// The request certainly never takes effect: it was rejected before it was proposed, or when it was applied.
+    Failed(String),
+    /// The request may have taken effect, or may still do so, because the call timed out or the connection broke.
+    Unknown(String),
+}
+
+/// Whether this is an error that a client reports for calls over a broken connection.
+pub fn is_broken_connection(error: &str) -> bool {
+    ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
+}
+
+impl Outcome {
+    /// Returns the error if the call failed or has an unknown outcome.
+    pub fn trouble(&self) -> Option<&str> {
+        match self {
+            Outcome::Ok(_) => None,
+            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseAnswer {
+    Renewed,
+    TimeLeft { seconds: i64 },
+    Missing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Queue {
+    Writes,
+    Reads,
+    /// The bytes of events that are waiting in one watch stream.
+    WatchBytes,
+}
+
+/// A request of an operator. Members are named by their ids.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum OperatorRequest {
+    Add { url: Text, learner: bool },
+    Promote { member: u64 },
+    Remove { member: u64 },
+    Update { member: u64, urls: Vec<Text> },
+    MoveLeader { to: u64 },
+}
+
+/// The error with which an operator's request failed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct OperatorError {
+    /// Whether it is certain that the request never takes effect.
+    pub definite: bool,
+    pub why: Text,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// Faults occur. The cluster may be unavailable, but must not give wrong responses.
+    Safety,
+    /// All faults have ended, and a quorum is healthy. The cluster must recover.
+    Recovery,
+    /// The run has ended.
+    Over,
+}
+
+/// The kind of change that a fault has made to a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Damage {
+    /// Some bits are wrong, or cannot be read. The member must either stop, or still have everything that was durable.
+    Rot,
+    /// The disk has lost writes, or has the content from another time or another member. The member is no longer held
+    /// to its earlier votes and acknowledgements.
+    Replaced,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Event {
+    /// A client calls `node`.
+    Call {
+        op: OpId,
+        client: u64,
+        node: NodeNumber,
+        request: Request,
+        token: Option<Token>,
+    },
+    Return {
+        op: OpId,
+        outcome: Outcome,
+    },
+    Watch {
+        watcher: WatcherId,
+        what: Watched,
+    },
+    /// A client sends a progress request on one of its watch streams. `stream` is the number of that stream.
+    ProgressAsked {
+        client: u64,
+        stream: u64,
+    },
+    Node {
+        node: NodeNumber,
+        event: NodeEvent,
+    },
+    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm.
+    /// `request` is its id in the log.
+    OwnWrite {
+        node: NodeNumber,
+        request: u64,
+        write: Request,
+    },
+    /// The log entry of this request names the user on whose behalf it is applied. This is recorded when the first
+    /// member writes the entry to its disk.
+    OnBehalf {
+        node: NodeNumber,
+        request: u64,
+        identity: Identity,
+    },
+    /// A leader has answered a request about a lease. It received the request at `asked_at`.
+    LeaseAnswer {
+        node: NodeNumber,
+        lease: i64,
+        asked_at: Nanos,
+        told: LeaseAnswer,
+    },
+    /// A member has checked a conf change, and accepts it. It believes the members in `connected` to be connected.
+    Accepted {
+        node: NodeNumber,
+        change: OperatorRequest,
+        connected: Box<[u64]>,
+    },
+    /// A member adds an item to a queue that is already longer than at any time since the member started. `waiting` is
+    /// the queue's length before the item is added.
+    Queued {
+        node: NodeNumber,
+        queue: Queue,
+        waiting: usize,
+    },
+    /// A node's process was started, as the member with this id.
+    Started {
+        node: NodeNumber,
+        member: u64,
+    },
+    /// A node's process was killed, possibly by a power loss.
+    Killed {
+        node: NodeNumber,
+        power_loss: bool,
+    },
+    /// A node's process ended by itself. Its own events give the reason.
+    Exited {
+        node: NodeNumber,
+        kind: ExitKind,
+    },
+    /// A node's process has created a separate cluster, or reopened it. It reports no events of that cluster.
+    OwnCluster {
+        node: NodeNumber,
+    },
+    /// Fault injection changed the content of this node's disk.
+    Tampered {
+        node: NodeNumber,
+        damage: Damage,
+    },
+    /// This node's data directory is no longer the one from its last run. The members in `known_to` met the node in
+    /// that run.
+    WrongDirectory {
+        node: NodeNumber,
+        known_to: Box<[u64]>,
+    },
+    /// From now on this machine's clock gains `ppm` microseconds each second.
+    Drift {
+        node: NodeNumber,
+        ppm: i64,
+    },
+    /// This node reports a batch as persisted, although a power loss could still destroy a part of its log.
+    Unsynced {
+        node: NodeNumber,
+        persist: u64,
+        what: Text,
+    },
+    /// A digest of everything that can be read from a node's store, at every revision from `compacted` on. It is
+    /// recorded when a process starts and when it installs a snapshot. `content` covers the keys that existed at
+    /// `compacted`, and each later version up to `revision`.
+    Store {
+        node: NodeNumber,
+        revision: i64,
+        compacted: i64,
+        content: Content,
+    },
+    /// An operator asks `node` for a conf change or for a leader transfer.
+    OperatorCall {
+        change: u64,
+        node: NodeNumber,
+        what: OperatorRequest,
+    },
+    /// The result of the operator's call: the members of the cluster after it, or the error.
+    OperatorReturn {
+        change: u64,
+        outcome: Result<Vec<Peer>, OperatorError>,
+    },
+    /// A fault begins or ends. `fault` describes it, with the same words at both events.
+    Fault {
+        fault: Text,
+        on: bool,
+        /// Whether the fault is a trial. A trial must not harm the cluster, so the checkers excuse no failure because
+        /// of it.
+        is_harmless: bool,
+    },
+    /// These nodes are affected by no fault, can all talk to each other, and include a quorum. The list is empty if
+    /// there are no such nodes. It is recorded when a fault begins or ends.
+    Healthy {
+        nodes: Arc<[NodeNumber]>,
+        /// The nodes that are affected by no fault, but may be divided from others by a partition.
+        unaffected: Arc<[NodeNumber]>,
+        /// Whether an operator is changing the cluster, so that there may be elections.
+        is_changing: bool,
+    },
+    /// The network has lost a segment. It is sent again and arrives at `until`, as do the segments behind it.
+    Delayed {
+        from: Host,
+        to: Host,
+        until: Nanos,
+    },
+    /// After a fault, a connection between two members carries nothing until `until`, unless one of them replaces it.
+    Silent {
+        nodes: [NodeNumber; 2],
+        until: Nanos,
+    },
+    Phase(Phase),
+    /// The result of a trial, an experiment beside the clients' calls. It is correct if `got` matches one of the
+    /// patterns in `expected`.
+    Trial {
+        subject: Text,
+        expected: Box<[Text]>,
+        got: Text,
+    },
+    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed
+    /// up to `commit`, and ended at `last`. `term` is the term of that last entry, or `None` if a snapshot has replaced
+    /// it.
+    Copied {
+        node: NodeNumber,
+        commit: u64,
+        last: u64,
+        term: Option<u64>,
+        backup: Body,
+    },
+    /// A note that a program beside the members records about itself.
+    Note {
+        program: Text,
+        text: Text,
+    },
+    Program {
+        program: Text,
+        what: ProgramEvent,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Stamped {
+    pub at: Nanos,
+    /// The number of events before this one in the run.
+    pub sequence: u64,
+    pub event: Event,
+}
+
+impl Event {
+    /// The event's name. For a node event, it is the name that the node gives it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Event::Call { .. } => "call",
+            Event::Return { .. } => "return",
+            Event::Watch { .. } => "watch",
+            Event::Node { event, .. } => event.name(),
+            Event::OwnWrite { .. } => "own_write",
+            Event::OnBehalf { .. } => "on_behalf",
+            Event::ProgressAsked { .. } => "progress_asked",
+            Event::LeaseAnswer { .. } => "lease_told",
+            Event::Queued { .. } => "queued",
+            Event::Accepted { .. } => "accepted",
+            Event::WrongDirectory { .. } => "wrong_directory",
+            Event::Drift { .. } => "drift",
+            Event::Started { .. } => "started",
+            Event::Killed { .. } => "killed",
+            Event::Exited { .. } => "exited",
+            Event::OwnCluster { .. } => "own_cluster",
+            Event::Tampered { .. } => "tampered",
+            Event::Unsynced { .. } => "unsynced",
+            Event::Store { .. } => "store",
+            Event::OperatorCall { .. } => "operator_call",
+            Event::OperatorReturn { .. } => "operator_return",
+            Event::Fault { on: true, .. } => "fault_begins",
+            Event::Fault { on: false, .. } => "fault_ends",
+            Event::Healthy { .. } => "healthy",
+            Event::Delayed { .. } => "delayed",
+            Event::Silent { .. } => "silent",
+            Event::Phase(_) => "phase",
+            Event::Trial { .. } => "trial",
+            Event::Copied { .. } => "copied",
+            Event::Note { .. } => "note",
+            Event::Program { what, .. } => what.name(),
+        }
+    }
+
+    /// Whether a member sends or receives a heartbeat, or the response to one.
+    pub fn is_heartbeat(&self) -> bool {
+        match self {
+            Event::Node { event: NodeEvent::Sent { kind, .. } | NodeEvent::Received { kind, .. }, .. } => {
+                kind.starts_with("heartbeat")
+            }
+            _ => false,
+        }
+    }
+}

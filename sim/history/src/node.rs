@@ -1,0 +1,7 @@
+//! What a node reports and is configured with. These are plain data, so a checker that uses them shares no logic with
+//! the node.
+pub use detcd_core::{
+    event::{Members, NodeEvent, Role},
+    limits::Limits,
+    types::{Digest, Index, LeaseId, MemberId, PersistId, RequestId, Revision, Term, TraceId},
+};

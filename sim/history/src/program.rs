@@ -1,0 +1,82 @@
+//! The events of programs that run beside the members: guests, and the services of `detcd-test`.
+use super::Text;
+use crate::NodeNumber;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum ProgramEvent {
+    Started,
+    /// The program has ended. `how` continues the sentence "it ...", for example with `is killed`.
+    Ended {
+        how: Text,
+    },
+    Printed {
+        line: Text,
+    },
+    /// The program sends a request to a member. A program counts its calls from 1. A stream has one number for all its
+    /// messages.
+    Call {
+        number: u64,
+        node: NodeNumber,
+        request: Text,
+    },
+    Answer {
+        number: u64,
+        answer: Text,
+    },
+    /// A call has failed. `why` continues the sentence "the call ...".
+    CallFailed {
+        number: u64,
+        why: Text,
+    },
+    NotConnected {
+        peer: Text,
+        why: Text,
+    },
+    /// A connection has ended, although the program did not close it.
+    Disconnected {
+        peer: Text,
+        why: Text,
+    },
+    /// The program enters an exclusive section. This event and `Left` feed the check `exclusive`.
+    Entered {
+        check: Text,
+    },
+    Left {
+        check: Text,
+    },
+    /// The program writes with a fencing token, which feeds the check `fenced`. If many writes carry the same token,
+    /// only the first is recorded.
+    Wrote {
+        check: Text,
+        token: i64,
+    },
+    /// The program applies something, which feeds the check `applied`.
+    Applied {
+        check: Text,
+        what: Text,
+    },
+    /// The program has failed the run.
+    Failed {
+        why: Text,
+    },
+}
+
+impl ProgramEvent {
+    pub fn name(&self) -> &'static str {
+        match self {
+            ProgramEvent::Started => "program_started",
+            ProgramEvent::Ended { .. } => "program_ended",
+            ProgramEvent::Printed { .. } => "printed",
+            ProgramEvent::Call { .. } => "program_call",
+            ProgramEvent::Answer { .. } => "program_answer",
+            ProgramEvent::CallFailed { .. } => "program_call_failed",
+            ProgramEvent::NotConnected { .. } => "not_connected",
+            ProgramEvent::Disconnected { .. } => "disconnected",
+            ProgramEvent::Entered { .. } => "entered",
+            ProgramEvent::Left { .. } => "left",
+            ProgramEvent::Wrote { .. } => "wrote",
+            ProgramEvent::Applied { .. } => "program_applied",
+            ProgramEvent::Failed { .. } => "program_failed",
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! A cluster whose members are replaced for four days does not grow. (`cargo sim churn` simulates a month.)
+use std::process::Command;
+
+use detcd_tests::support::binaries::simulator;
+
+#[test]
+fn a_cluster_does_not_grow_when_its_members_are_replaced() {
+    let output = Command::new(simulator()).args(["churn", "--days", "4"]).output();
+    let output = output.expect("the simulator starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(text.lines().count(), 5, "a title and a line for each day: {text}");
+}

@@ -1,0 +1,63 @@
+//! The checkers for real processes see only the clients' events. These tests show that this is enough to find bugs.
+use std::time::Duration;
+
+use detcd_history::{Answer, Body, Event, Outcome, Stamped, Watched};
+use detcd_oracle::checkers::{self, Checkers, Verdict};
+use detcd_sim_core::{
+    engine::runner::{self, Plan},
+    injected_bugs::InjectedBug,
+    scenario::Scenario,
+};
+
+const SCENARIO: &str = "claim = 'Nothing.'
+    world = 'fast'
+    run_ms = 20_000
+    workload.mix = { lease = 0 }
+    faults = [{ kind = 'partition', on = 'leader', every_ms = 6_000, duration_ms = 3_000 }]";
+
+fn history(bug: Option<InjectedBug>) -> Vec<Stamped> {
+    let plan = Plan { bug, ..Plan::new(Scenario::parse("test", SCENARIO).unwrap(), 2) };
+    runner::run(&plan, &|_: Duration| {}).history
+}
+
+/// Runs the checkers that are meant for real processes on a simulated run, giving them only the clients' events.
+/// Returns the names of those that report a violation.
+fn violated(history: &[Stamped]) -> Vec<&'static str> {
+    let mut checkers = Checkers::new(checkers::of_clients());
+    history.iter().filter(|it| !matches!(it.event, Event::Node { .. })).for_each(|event| checkers.observe(event));
+    let is_wrong = |(_, verdict): &(&str, Verdict)| !matches!(verdict, Verdict::Holds { checked: 1.., .. });
+    checkers.finish().into_iter().filter(is_wrong).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn clients_alone_show_wrong_reads_revisions_and_events() {
+    use InjectedBug::*;
+    assert_eq!(violated(&history(None)), [""; 0]);
+    assert_eq!(violated(&history(Some(StaleRead))), ["key_linearizability", "revisions"]);
+    for bug in [WrongRevision, LostWatchUpdate, DuplicateWatchUpdate, AlteredEntry] {
+        assert!(violated(&history(Some(bug))).contains(&"revisions"), "{bug}");
+    }
+}
+
+#[test]
+fn a_watch_must_not_miss_deletions_or_the_puts_of_transactions() {
+    let good = history(None);
+    let of_txn = |it: &Stamped| match &it.event {
+        Event::Return { outcome: Outcome::Ok(Answer { revision, body: Body::Txn { responses, .. }, .. }), .. } => {
+            responses.iter().any(|answer| matches!(answer.body, Body::Put { .. })).then_some(*revision)
+        }
+        _ => None,
+    };
+    let of_txns: Vec<_> = good.iter().filter_map(of_txn).collect();
+    for misses_deletions in [true, false] {
+        let mut history = good.clone();
+        for it in &mut history {
+            let Event::Watch { what: Watched::Events { events, .. }, .. } = &mut it.event else { continue };
+            events.retain(|event| match misses_deletions {
+                true => !event.deleted,
+                false => event.deleted || !of_txns.contains(&event.kv.modified),
+            });
+        }
+        assert_eq!(violated(&history), ["revisions"], "{misses_deletions}");
+    }
+}

@@ -1,0 +1,110 @@
+//! Every injected bug is found, and every checker finds one: within 100 seeds of the scenarios in [`DETECTIONS`]. The
+//! runs are processes of the simulator's own program, as in a sweep.
+use std::process::Command;
+
+use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
+use detcd_tests::support::binaries::simulator;
+
+const SEEDS_MAX: u64 = 100;
+const CALM: &str = "scenarios/mixed/calm.toml";
+
+/// Returns the first seed with which this checker reports this bug with `message` in its text. Also returns all
+/// checkers that report a violation with that seed.
+fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) -> (u64, Vec<String>) {
+    for seed in 1..=SEEDS_MAX {
+        for scenario in scenarios {
+            let row = run(&["run", scenario, "--seed", &seed.to_string(), "--inject-bug", bug, "--json"]);
+            let checkers = row["checkers"].as_array().expect("a list of checkers");
+            let violated = checkers.iter().filter(|checker| checker["result"] == "violated");
+            let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
+            let why = row["why"].as_array().expect("a list of reasons");
+            let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
+            // The bug can also show earlier, as a wrong TTL, if a client asks for it before the lease expires. Such a
+            // report has a different message, so it is skipped.
+            let is_early_sign = |why: &&str| bug == "ignored-renewal" && why.contains("time to live of lease");
+            if let Some(why) = why.next().filter(|why| !is_early_sign(why)) {
+                assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");
+                return (seed, violated);
+            }
+        }
+    }
+    panic!("{checker} did not report {message:?} for {bug} within {SEEDS_MAX} seeds of {scenarios:?}");
+}
+
+fn run(args: &[&str]) -> serde_json::Value {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let output = Command::new(simulator()).args(args).current_dir(root).output();
+    let output = output.expect("the simulator starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    serde_json::from_str(text.trim()).unwrap_or_else(|error| {
+        panic!("{args:?}: {error}: {text}{}", String::from_utf8_lossy(&output.stderr));
+    })
+}
+
+#[test]
+fn checkers_find_injected_bugs() {
+    for Detection { bug, found_by, scenarios } in DETECTIONS {
+        let FoundBy::Checker { name, message } = found_by else { continue };
+        let (seed, violated) = first_detection(&bug.to_string(), name, message, scenarios);
+        println!("{bug}: found by {name} at seed {seed} (violated: {})", violated.join(", "));
+    }
+}
+
+/// The report of a run that panics, hangs or runs out of memory still has a verdict, the seed and the command that
+/// repeats it.
+#[test]
+fn panics_hangs_and_exhausted_memory_are_violations() {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    for Detection { bug, found_by, scenarios } in DETECTIONS {
+        let FoundBy::Abort(reason) = found_by else { continue };
+        let scenario = scenarios[0];
+        let mut command = Command::new(simulator());
+        command.args(["run", scenario, "--seed", "3", "--inject-bug", &bug.to_string()]);
+        let output = command.current_dir(root).output().expect("it starts");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(1), "{bug}: {text}");
+        assert!(text.contains(&format!("{reason}: ")), "{bug}: {text}");
+        assert!(text.contains(&format!("cargo sim run {scenario} --seed 3 --inject-bug {bug}")), "{bug}: {text}");
+    }
+}
+
+#[test]
+fn answers_from_previews_are_compared_and_a_wrong_one_ends_the_run() {
+    let run_with = |args: [&str; 2]| {
+        let mut command = Command::new(simulator());
+        command.args(["run", "scenarios/mixed/previews.toml", "--seed", "1"]).args(args);
+        let output = command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output().expect("it starts");
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let (code, text) = run_with(["--log", "previews=debug"]);
+    assert_eq!(code, Some(0), "{text}");
+    for comparison in ["the answer to the write of entry", "the answers to reads after entry"] {
+        assert!(text.matches(comparison).count() >= 20, "{comparison}: {text}");
+    }
+    let (code, text) = run_with(["--inject-bug", "wrong-preview"]);
+    assert!(code == Some(1) && text.contains("a preview is wrong: after entry"), "{text}");
+}
+
+#[test]
+fn runs_without_a_bug_have_no_violation() {
+    let others = ["scenarios/crash/all-lose-power.toml", "scenarios/network/isolated-member-reads.toml"];
+    for scenario in [CALM].into_iter().chain(others) {
+        let row = run(&["run", scenario, "--seed", "1", "--json"]);
+        assert_eq!(row["result"], "holds", "{row}");
+    }
+}
+
+/// `cargo sim determinism` names the first event that differs between two runs of a seed.
+#[test]
+fn dependence_on_the_process_is_found() {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    for Detection { bug, scenarios, .. } in DETECTIONS.iter().filter(|row| matches!(row.found_by, FoundBy::Determinism))
+    {
+        let mut command = Command::new(simulator());
+        command.args(["determinism", scenarios[0], "--inject-bug", &bug.to_string()]);
+        let output = command.current_dir(root).output().expect("it starts");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(1), "{bug}: {text}");
+        assert!(text.contains("first difference") && text.contains("    other  "), "{bug}: {text}");
+    }
+}
