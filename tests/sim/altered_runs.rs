@@ -125,6 +125,7 @@ fn a_leader_that_does_not_keep_to_its_retention_is_found() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn answers_of_another_cluster_are_found_unless_the_history_explains_them() {
     let text = include_str!("../../scenarios/membership/added-with-flags-of-new-cluster-alone.toml");
     let plan = Plan::new(Scenario::parse("the scenario", text).unwrap(), 1);

@@ -4,6 +4,7 @@ use std::process::Command;
 use detcd_tests::support::binaries::simulator;
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_cluster_does_not_grow_when_its_members_are_replaced() {
     let output = Command::new(simulator()).args(["churn", "--days", "4"]).output();
     let output = output.expect("the simulator starts");

@@ -28,6 +28,7 @@ fn run_text(name: &str, scenario: &str) -> (Option<i32>, String, String) {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn short_kills_of_the_leader_give_a_verdict_in_five_lines() {
     for scenario in [
         "faults = [{ kind = 'kill', on = 'leader', at_ms = [5_000], duration_ms = 500 }]",
@@ -93,6 +94,7 @@ fn it_tells_its_version() {
 
 /// The checkers and `check-history` must agree.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn the_saved_calls_of_a_run_that_holds_are_linearizable() {
     for seed in ["1", "2", "3"] {
         let run = cargo_sim(&["run", CALM, "--seed", seed, "--save"]);
@@ -200,6 +202,7 @@ fn options_change_the_limit_and_the_initial_value() {
 /// The injected bug shows only after the second election. Only one of dozens of faults causes that election, so the
 /// test knows what the smallest failing run must be.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     const SCENARIO: &str = "claim = 'Any.'
         run_ms = 4_500
@@ -275,6 +278,7 @@ fn a_sweep_stops_at_the_first_violation() {
 
 /// If a developer rebuilds the simulator during a sweep, the file of the running binary is replaced.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");
     // The copy is made by `cp`, because children of other tests would inherit a file that this process writes, and a
@@ -349,6 +353,7 @@ fn the_parts_of_a_sweep_make_one_report() {
 
 /// Follows the whole way from a sweep to the cause, as `docs/guides/debugging.md` shows it.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_sweep_leads_to_the_cause() {
     let results = folder("cause");
     let scenario = "scenarios/crash/rolling-power-loss.toml";
@@ -374,6 +379,7 @@ fn a_sweep_leads_to_the_cause() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn recording_reports_and_logs_do_not_change_a_run() {
     let runs = folder("unchanged").display().to_string();
     let hash = |args: &[&str]| {
@@ -390,6 +396,7 @@ fn recording_reports_and_logs_do_not_change_a_run() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn runs_differ_from_the_first_fault_on_that_only_one_has() {
     let scenario = "scenarios/crash/leader-power-loss.toml";
     let diff = |other: &str| {
@@ -408,6 +415,7 @@ fn runs_differ_from_the_first_fault_on_that_only_one_has() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_fork_shows_which_fault_matters() {
     let scenario = "scenarios/crash/leader-power-loss.toml";
     let run = ["show", scenario, "--seed", "3", "--inject-bug", "forgotten-vote", "--at", "7s", "--fork"];

@@ -43,6 +43,7 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn the_fast_world_finds_every_injected_bug_of_the_core() {
     for bug in InjectedBug::value_variants() {
         let Some(scenario) = scenario(*bug) else { continue };
@@ -83,6 +84,7 @@ fn storm_file(storm: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn storms_find_bugs_by_the_rules_that_they_break() {
     for bug in InjectedBug::value_variants() {
         let has_row = |file| FINDINGS.iter().any(|(other, storm, _)| other == bug && storm_file(storm).ends_with(file));
@@ -149,6 +151,7 @@ const MINIMA: &[(&str, u64)] = &[
 ];
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn storms_break_no_promise_and_reach_the_rare_cases() {
     let mut counts = BTreeMap::<&str, u64>::new();
     for storm in STORMS {

@@ -42,6 +42,7 @@ fn run(args: &[&str]) -> serde_json::Value {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn checkers_find_injected_bugs() {
     for Detection { bug, found_by, scenarios } in DETECTIONS {
         let FoundBy::Checker { name, message } = found_by else { continue };
@@ -53,6 +54,7 @@ fn checkers_find_injected_bugs() {
 /// The report of a run that panics, hangs or runs out of memory still has a verdict, the seed and the command that
 /// repeats it.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn panics_hangs_and_exhausted_memory_are_violations() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     for Detection { bug, found_by, scenarios } in DETECTIONS {
@@ -86,6 +88,7 @@ fn answers_from_previews_are_compared_and_a_wrong_one_ends_the_run() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn runs_without_a_bug_have_no_violation() {
     let others = ["scenarios/crash/all-lose-power.toml", "scenarios/network/isolated-member-reads.toml"];
     for scenario in [CALM].into_iter().chain(others) {
@@ -96,6 +99,7 @@ fn runs_without_a_bug_have_no_violation() {
 
 /// `cargo sim determinism` names the first event that differs between two runs of a seed.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn dependence_on_the_process_is_found() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     for Detection { bug, scenarios, .. } in DETECTIONS.iter().filter(|row| matches!(row.found_by, FoundBy::Determinism))

@@ -86,6 +86,7 @@ fn a_printed_command_can_be_pasted() {
 
 /// The injected bug shows only after the second election, which only the fault causes.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_failure_is_traced_to_a_fault_of_any_name() {
     let folder = folder_with_fault("traced", "the leader's end");
     let mut seeds = (1..=30).map(|seed| seed.to_string());

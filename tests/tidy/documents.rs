@@ -278,7 +278,7 @@ mod tests {
         );
         let list = ("sim/oracle/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
         let right = "## 1. A title\n- Checked by: `watch`,\n  `durability`, `recovery`\n- Attacked by: `crash/torn`\n\
-             - Kept by: `sim/core/src`, `sim/oracle/src/checkers/watch.rs`\n";
+             - Kept by: `sim/oracle/src`, `sim/oracle/src/checkers/watch.rs`\n";
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, right)], &[]);
         let wrong = "## 1. A title\n- Checked by: `watch`, `watcher`\n- Attacked by: `crash/tear`\n\
              - Kept by: `sim/source`\n\n## 2. Another\n- Checked by: `recovery`\n";

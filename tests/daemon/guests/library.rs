@@ -96,7 +96,7 @@ fn a_check_that_is_made_late_knows_what_was_printed_before() {
 
 /// This test takes half a minute, because a guest counts as hung only after that time.
 #[test]
-#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {
     let dir = tempfile::tempdir().unwrap();
     let fifo = dir.path().join("fifo");

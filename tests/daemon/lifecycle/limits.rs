@@ -135,6 +135,7 @@ fn a_member_with_1024_files_serves_700_clients_and_its_peers() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_member_with_1024_files_serves_700_clients_and_its_peers_with_tls() {
     assert_that_a_full_member_works(Cluster::prepare_tls(&detcd(), &Addresses::reserve_tls(3), &Certificates::make()));
 }

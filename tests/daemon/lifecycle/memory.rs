@@ -102,6 +102,7 @@ impl Peaks {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn no_start_needs_much_more_memory_than_the_running_member() {
     if etcd_is_under_test() {
         return;
@@ -125,6 +126,7 @@ fn no_start_needs_much_more_memory_than_the_running_member() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
     if etcd_is_under_test() {
         return;

@@ -46,6 +46,7 @@ const CONNECTED_TIME: Duration = Duration::from_millis(5_500);
 const GONE_BOUND: Duration = Duration::from_secs(75);
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn members_are_replaced_and_killed_under_load() {
     let rounds = rounds("DETCD_ROUNDS", ROUNDS_DEFAULT);
     let mut churn = Churn::start();

@@ -34,7 +34,7 @@ fn real_members_hold_under_each_kind_of_fault() {
 }
 
 #[test]
-#[cfg_attr(any(no_namespaces, no_veth), ignore = "needs user namespaces, and ip with veth")]
+#[cfg_attr(any(quick, no_namespaces, no_veth), ignore = "takes long; needs user namespaces, and ip with veth")]
 fn a_real_member_that_fails_at_sigterm_is_found() {
     let scenario = "cluster.nodes = 1\n\
         faults = [{ kind = 'stop', on = 'n1', at_ms = [3_000], duration_ms = 5_000, keep_quorum = false }]";
@@ -44,7 +44,7 @@ fn a_real_member_that_fails_at_sigterm_is_found() {
 }
 
 #[test]
-#[cfg_attr(any(no_namespaces, no_veth), ignore = "needs user namespaces, and ip with veth")]
+#[cfg_attr(any(quick, no_namespaces, no_veth), ignore = "takes long; needs user namespaces, and ip with veth")]
 fn a_real_member_that_forgets_its_data_is_found() {
     let scenario = "cluster.nodes = 1\n\
         faults = [{ kind = 'kill', on = 'n1', at_ms = [9_000], duration_ms = 500, keep_quorum = false }]";

@@ -36,6 +36,7 @@ static WITHOUT_SNAP_FILES: (&History, Settings) =
     (&LEFT_BEHIND, Settings { snapshot_count: Some(10), signal: libc::SIGTERM, remove_snap_files: true });
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn archived_directories_are_taken_over() {
     let _lock = archives::lock_addresses();
     in_parallel(archives::all(), |archive| {

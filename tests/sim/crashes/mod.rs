@@ -53,16 +53,19 @@ fn crashed_append_leaves_a_prefix_of_the_batches() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn crashed_segment_change_leaves_no_gap() {
     check(&scripts::rotate(), 12_000);
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn crashed_checkpoint_leaves_the_old_or_the_new_snapshot() {
     check(&scripts::checkpoint(), 60_000);
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn crashed_installation_leaves_the_old_or_the_new_snapshot() {
     check(&scripts::install(), 250_000);
 }
@@ -82,6 +85,7 @@ fn state_found_after_a_failed_sync_is_durable() {
 
 /// If the disk is full, a starting member cannot create a new WAL segment, so it keeps appending to the last one.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
     for script in scripts::append() {
         run(&script, Some(DiskBug::NoSpaceForSegment)).unwrap_or_else(|error| panic!("{error}"));
@@ -91,6 +95,7 @@ fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
 /// Tests the exploration itself. A disk that ignores a sync has the same effect as code that forgets the sync. So if
 /// the exploration finds these disk bugs, it would also find a forgotten sync.
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn exploration_finds_missing_and_late_syncs() {
     let table = [
         (DiskBug::NoSync("wal", ".tmp"), scripts::append()),

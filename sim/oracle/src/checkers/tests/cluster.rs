@@ -9,10 +9,7 @@ use detcd_history::{
     Content, Event, Nanos, NodeNumber, Phase, Request, Stamped, Text,
     node::{Digest, Index, MemberId, NodeEvent, PersistId, RequestId, Revision, Role, Term},
 };
-use rand_chacha::{
-    ChaCha8Rng,
-    rand_core::{Rng, SeedableRng},
-};
+use detcd_world::seed::{ChaCha8Rng, Rng, Seed};
 
 use super::traffic::{Op, State, Tell, Watcher};
 
@@ -125,7 +122,7 @@ impl World {
     fn new(seed: u64, members: usize) -> World {
         let mut world = World {
             now: 0,
-            rng: ChaCha8Rng::seed_from_u64(seed),
+            rng: Seed(seed).child("cluster", 0).rng(),
             out: Vec::new(),
             members: (0..members).map(|_| Member::default()).collect(),
             states: vec![State { revision: 1, ..State::default() }],
