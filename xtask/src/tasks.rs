@@ -158,11 +158,19 @@ const COMPATIBILITY: &[Task] = &[
     },
     Task {
         name: "guests",
-        script: "tests/ecosystem/guests/run.sh",
-        summary: "Runs etcdctl, Traefik and kube-apiserver in the simulation, and compares their hashes",
-        takes: "6 min",
-        programs: &["go", "python3", "openssl"],
-        also_needs: &["traefik", "kube-apiserver"],
+        script: "tests/ecosystem/guests/run.py",
+        summary: "Runs released programs, such as Patroni and nginx, in the simulation, and compares their hashes",
+        takes: "a few minutes, the first time 15",
+        programs: &["python3"],
+        also_needs: &["Debian 12", "and for some programs micromamba, go, mvn, curl or openssl"],
+    },
+    Task {
+        name: "guest-suites",
+        script: "tests/ecosystem/guests/compare.py",
+        summary: "Compares CPython's and Go's tests of the operating system on Linux and in the simulation",
+        takes: "about 10 min, the first time 20",
+        programs: &["python3", "unshare", "setpriv", "ip"],
+        also_needs: &["Debian 12", "go for Go's tests"],
     },
     Task {
         name: "takeover",
@@ -299,7 +307,7 @@ mod tests {
     use super::*;
 
     /// Scripts, or folders of scripts, that are not tasks because only another script, a test or dpkg starts them.
-    const PARTS: [&str; 14] = [
+    const PARTS: [&str; 13] = [
         "deploy/debian",
         "deploy/image-files",
         "examples/python",
@@ -307,8 +315,7 @@ mod tests {
         "tests/ecosystem/installations",
         "tests/ecosystem/questions",
         "tests/ecosystem/runbook",
-        "tests/ecosystem/guests/objects.py",
-        "tests/ecosystem/guests/routes.py",
+        "tests/ecosystem/guests",
         "tests/support/net/name_server.py",
         "xtask/plant/guarantees.py",
         "xtask/plant/plant.py",
