@@ -1,13 +1,13 @@
 //! A test describes an unchanged binary with a [`Command`].
 use std::{fmt::Display, path::Path};
 
-use detcd_sim_core::programs::{OnExit, ProgramOptions};
+use detcd_sim_core::programs::{OnExit, ProgramOptions, User};
 
 /// A `Command` describes the binary that [`World::start_command`](crate::World::start_command) starts.
 ///
 /// Arguments and environment variables may contain placeholders. `{endpoints}` becomes the members' URLs, separated by
 /// commas, `{name}` the name of the machine, and `{address}` its IP address. The first two are also available as
-/// `DETCD_ENDPOINTS` and `DETCD_NAME`.
+/// `DETCD_ENDPOINTS` and `DETCD_NAME`. `{folder}` becomes the absolute path of the test's working directory.
 ///
 /// By default the run fails if the program panics or exits.
 #[derive(Debug, Clone)]
@@ -41,6 +41,12 @@ impl Command {
     pub fn file(mut self, path: impl AsRef<Path>) -> Command {
         self.0.files.push(path.as_ref().display().to_string());
         self
+    }
+
+    /// Runs the program as `root` of its simulated machine, instead of the ordinary user `guest`. That gives it no
+    /// further rights on your computer.
+    pub fn run_as_root(self) -> Command {
+        Command(ProgramOptions { user: User::Root, ..self.0 })
     }
 
     /// Allows the program to exit with one of these codes. It then stays down until

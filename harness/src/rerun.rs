@@ -16,6 +16,7 @@ use std::{
 
 use detcd_sim_core::{
     engine::runner::Run,
+    monitor::recorder::guest_calls::is_same_event,
     report::{event_lines, symptom::symptoms},
 };
 
@@ -104,7 +105,7 @@ impl Call {
         let mut rounds = 0;
         while rounds < ROUNDS_MAX && begun.elapsed() < ROUNDS_TIME {
             match replay.process().and_then(|command| self.trace_of(command, limit)) {
-                Ok(second) if second == first => rounds += 1,
+                Ok(second) if first_difference(&first, &second).is_none() => rounds += 1,
                 Ok(second) => return Rerun::compare(&first, &second, "alone in a new process"),
                 Err(why) => {
                     let second = trace(&Attempt::new(failed.plan.clone()).run);
@@ -140,7 +141,7 @@ impl Call {
 
 impl Rerun {
     fn compare(first: &str, second: &str, place: &str) -> Rerun {
-        let Some((ours, theirs)) = first.lines().zip(second.lines()).find(|(ours, theirs)| ours != theirs) else {
+        let Some((ours, theirs)) = first_difference(first, second) else {
             return Rerun { is_same: true, summary: format!("the same run {place}"), warning: None };
         };
         let result = second.lines().nth_back(1).unwrap_or_default();
@@ -150,6 +151,10 @@ impl Rerun {
         );
         Rerun { is_same: false, summary: format!("ANOTHER RUN {place}, see above"), warning: Some(warning) }
     }
+}
+
+fn first_difference<'a>(first: &'a str, second: &'a str) -> Option<(&'a str, &'a str)> {
+    first.lines().zip(second.lines()).find(|(ours, theirs)| !is_same_event(ours, theirs))
 }
 
 /// Returns the run as text: a line for each event, then a line for the result and one for the hash. Those two final
@@ -162,7 +167,7 @@ fn trace(run: &Run) -> String {
     };
     // The system calls of guests (unchanged binaries) come first, because a difference between two runs shows there
     // before it shows in the events.
-    let calls = run.guest_calls.iter().map(ToString::to_string);
+    let calls = run.guest_calls.kept.iter().map(ToString::to_string);
     let events = event_lines(&run.history).map(|line| line.replace('\n', " "));
     calls.chain(events).chain([result, format!("hash {:016x}", run.hash)]).collect::<Vec<_>>().join("\n")
 }

@@ -18,7 +18,7 @@ use detcd_sim_core::{
         runner::{self, Plan, Program},
     },
     monitor::watchdog::{Abort, FailedCheck},
-    programs::Stop,
+    programs::{PROGRAMS, Stop},
     report::{repro::idle_faults, symptom::symptoms},
     scenario::{Scenario, schedule::Schedule},
 };
@@ -179,7 +179,9 @@ impl Test {
             let plan = Plan { program: Some(program.clone()), ..Plan::new(scenario.clone(), seed) };
             let mut attempt = Attempt::new(plan);
             call.hand_over(&attempt.run);
-            if let Some(why) = coverage.obstacle() {
+            if let Some(why) = coverage.obstacle().or_else(|| attempt.run.undecided(PROGRAMS))
+                && !attempt.run.has_violation()
+            {
                 panic!("seed {seed} proves nothing: {why}");
             }
             if !symptoms(&attempt.run).is_empty() {

@@ -155,8 +155,8 @@ impl World {
     /// For a binary `worker` of your own crate, write
     /// `Command::new(env!("CARGO_BIN_EXE_worker")).arg("--etcd={endpoints}")`.
     ///
-    /// This needs Linux on x86-64, and the binary must not start child processes. `docs/guides/programs.md` in the
-    /// detcd repository lists all kinds of lines, and what the simulator does not support.
+    /// This needs Linux on x86-64. `docs/guides/programs.md` in the detcd repository lists all kinds of lines, and
+    /// what the simulator does not support.
     ///
     /// # Panics
     /// It panics if the test already has 200 programs.

@@ -17,6 +17,8 @@ use detcd_sim_core::{
 use detcd_world::seed::Seed;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::interruption::end_with_parent;
+
 /// The folder in which runs are saved.
 pub const RUNS: &str = "reports/runs";
 /// The exit code for a wrong command line, or a wrong file that it names.
@@ -125,6 +127,7 @@ pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
 /// injects the bug that a repro file names.
 pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) -> Result<Command, String> {
     let mut child = program::again()?;
+    end_with_parent(&mut child);
     child.arg(command).arg(scenario).args(["--seed", &seed.to_string()]);
     if let Some(bug) = bug {
         child.args(["--inject-bug", &bug.to_string()]);

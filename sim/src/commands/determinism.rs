@@ -11,6 +11,7 @@ use std::{
 use detcd_sim_core::{
     engine::{runner, runner::Plan},
     injected_bugs::BugChoice,
+    monitor::recorder::guest_calls::is_same_event,
 };
 
 use super::common::{ForkOptions, RunOptions, child, usage_error};
@@ -140,7 +141,7 @@ fn first_difference(one: &Path, other: &Path) -> std::io::Result<Option<String>>
         let (left, right) = (left.next().transpose()?, right.next().transpose()?);
         match (left, right) {
             (None, None) => return Ok(None),
-            (Some(left), Some(right)) if left == right => {
+            (Some(left), Some(right)) if is_same_event(&left, &right) => {
                 before.push(left);
                 if before.len() > EVENTS_BEFORE {
                     before.remove(0);

@@ -12,6 +12,7 @@ pub mod explore;
 mod fork;
 mod fresh_seeds;
 pub mod fuzz;
+mod interruption;
 pub mod merge;
 pub mod power;
 #[cfg(target_os = "linux")]

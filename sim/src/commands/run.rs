@@ -57,7 +57,7 @@ pub struct Args {
     /// are error, warn, info, debug and trace. The option can be repeated, and does not change the run.
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
-    /// Write a trace to this file, with every event that goes into the run's hash
+    /// Write a trace to this file, with every event that goes into the run's hash, such as your programs' system calls
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
     #[command(flatten)]

@@ -43,10 +43,10 @@ impl RunProgress<'_> {
         match self.printed_at.get() {
             None if !self.is_silent && left.is_some_and(|left| left >= LONG) => {
                 let faults = Schedule::new(&self.plan.scenario, Seed(self.plan.seed)).faults.len();
-                let plan = format!(
-                    "run_ms = {}, faults: {faults}, calls a second: {}",
-                    self.plan.scenario.run_ms, self.plan.scenario.workload.ops_per_second
-                );
+                let mut plan = format!("run_ms = {}, faults: {faults}", self.plan.scenario.run_ms);
+                if !self.plan.has_programs() {
+                    plan += &format!(", calls a second: {}", self.plan.scenario.workload.ops_per_second);
+                }
                 let advice = "--dry-run lists the faults; times in a scenario are in milliseconds";
                 self.bar.suspend(|| {
                     eprintln!("{}: this run will take a while: {plan} ({advice})\n{text}", program::name())

@@ -17,10 +17,12 @@ use detcd_sim_core::{
 };
 use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
+use parking_lot::Mutex;
 
 use super::{
     common::{RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, run_one, try_with, usage_error},
     fresh_seeds,
+    interruption::{interruptible, is_interrupted},
 };
 use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
@@ -194,20 +196,34 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let planned = count.div_ceil(shard.of as u64);
     let (started, bar) = (Instant::now(), progress_bar(100));
     bar.set_message("the first runs have begun");
-    let mut progress = Progress { started, time: args.time, skipped: totals.runs, planned, bar, printed: started };
+    let mut progress =
+        Progress { started, time: args.time, skipped: totals.runs, planned, bar: bar.clone(), printed: started };
     let all = (seeds.first..=seeds.last).flat_map(|seed| args.scenarios.iter().map(move |path| (path.clone(), seed)));
     let items = all.filter(|item| shard.has(item) && !done.contains(item));
     let items = items.take_while(|_| args.time.is_none_or(|time| started.elapsed() < time));
-    let mut sweep = Sweep { args, saved_runs, results, totals, write_error: None };
-    let saved_runs = sweep.saved_runs.clone();
+    let sweep = Mutex::new(Sweep { args, saved_runs: saved_runs.clone(), results, totals, write_error: None });
     let work = |item: &Item| run(args, &saved_runs, item);
-    in_parallel(args.jobs, items, work, |_, summary| {
+    let add = |_, summary| {
+        // Ctrl-C also ends the runs in progress, which must not count as failures.
+        if is_interrupted() {
+            return false;
+        }
+        let mut sweep = sweep.lock();
         let goes_on = sweep.add(summary);
         progress.show(&sweep.totals);
         goes_on
-    });
-    progress.bar.finish_and_clear();
-    sweep.finish()
+    };
+    let report_so_far = || {
+        bar.finish_and_clear();
+        // Ctrl-C may have ended the reader of a pipe, too, so errors are ignored.
+        let _ = writeln!(io::stderr(), "{}: the sweep was interrupted", program::name());
+        if !args.json {
+            let _ = write!(io::stdout(), "{}", terminal(&sweep.lock().totals, &saved_runs));
+        }
+    };
+    interruptible(|| in_parallel(args.jobs, items, work, add), report_so_far);
+    bar.finish_and_clear();
+    sweep.into_inner().finish()
 }
 
 struct Sweep<'a> {

@@ -89,7 +89,7 @@ impl Members for Guests {
     }
 
     fn fail_writes(&mut self, _: NodeNumber) -> io::Result<()> {
-        unreachable!("a scenario with such a fault is refused, because the files of guests are real")
+        unreachable!("a scenario with such a fault is refused, because the disks of guests do not fail")
     }
 
     fn cut(&mut self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()> {

@@ -87,7 +87,7 @@ fn check(history: Vec<Stamped>, members: &[Member]) -> Run {
         ops: Ops::default(),
         coverage: Coverage::default(),
         abort,
-        guest_calls: Vec::new(),
+        guest_calls: Default::default(),
         history,
     }
 }

@@ -23,6 +23,9 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
         line(result, format!("{failure} ({})", runs_of(group)));
         line("", format!("{} (the smallest)", summary.replay()));
         line("", why(summary));
+        if let Some(difference) = summary.difference() {
+            line("", difference.clone());
+        }
         if let Some(saved) = &summary.saved {
             line("", runs.join(saved).display().to_string());
         }
@@ -35,7 +38,12 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
 }
 
 fn runs_of(group: &Group) -> String {
-    if group.runs == 1 { "1 run".into() } else { format!("{} runs", group.runs) }
+    let runs = if group.runs == 1 { "run" } else { "runs" };
+    format!("{} {runs}{}", group.runs, unrepeatable(group))
+}
+
+fn unrepeatable(group: &Group) -> String {
+    if group.unrepeatable == 0 { String::new() } else { format!(", of which {} DID NOT REPEAT", group.unrepeatable) }
 }
 
 /// Returns the first reason for a run's result, without a backtrace. The rest is in the saved report.
@@ -63,7 +71,8 @@ pub fn markdown(totals: &Totals) -> String {
         let cause = cause.replace('|', "\\|");
         let replay = group.smallest().replay().replace('|', "\\|");
         // Writing to a String cannot fail.
-        let _ = writeln!(out, "| {result} | {checker} | {cause} | {} | `{replay}` |", group.runs);
+        let _ =
+            writeln!(out, "| {result} | {checker} | {cause} | {}{} | `{replay}` |", group.runs, unrepeatable(group));
     }
     out
 }

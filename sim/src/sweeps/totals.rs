@@ -36,6 +36,8 @@ pub struct Scenario {
 #[derive(Default)]
 pub struct Group {
     pub runs: u64,
+    /// The number of runs that were different when they were repeated.
+    pub unrepeatable: u64,
     /// The smallest of these runs, sorted by size. There is at least one.
     pub kept: Vec<Summary>,
 }
@@ -66,6 +68,7 @@ impl Totals {
         scenario.failures.entry((summary.result, failure.clone())).or_insert_with(|| summary.clone());
         let group = self.groups.entry((summary.result, failure)).or_default();
         group.runs += 1;
+        group.unrepeatable += u64::from(summary.difference().is_some());
         let place = group.kept.partition_point(|kept| size(kept) <= size(&summary));
         group.kept.insert(place, summary);
         if group.kept.len() > KEPT { group.kept.pop() } else { None }

@@ -91,6 +91,7 @@ struct ClockState {
     /// Wall time when the monotonic time was 0, in nanoseconds since the Unix epoch.
     wall_ns: i128,
     jumps: u64,
+    waits_for_jump: Option<Waker>,
     reads: u64,
     wall_reads: u64,
 }
@@ -105,6 +106,7 @@ impl SimClock {
             fault_ppm: 0,
             wall_ns: wall.as_nanos() as i128,
             jumps: 0,
+            waits_for_jump: None,
             reads: 0,
             wall_reads: 0,
         };
@@ -142,6 +144,12 @@ impl SimClock {
         let mut state = self.state.lock();
         state.wall_ns += i128::from(delta_ms) * i128::from(MILLION);
         state.jumps += 1;
+        state.waits_for_jump.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Wakes a task when wall time next jumps. Only the task of the latest call is woken.
+    pub fn wake_at_jump(&self, task: &Waker) {
+        self.state.lock().waits_for_jump = Some(task.clone());
     }
 
     /// Wakes a task when this clock has advanced by `time`, however short that is.

@@ -6,7 +6,7 @@ use detcd_tests::support::{
     certificates::Certificates,
 };
 
-use super::Scenario;
+use super::{Scenario, shell};
 
 const MEMBER_FAULTS: &str = "[[faults]]\nkind = 'power_loss'\non = 'leader'\nevery_ms = 9_000\nduration_ms = 2_000\n";
 
@@ -127,4 +127,21 @@ fn a_run_of_real_etcd_repeats_and_shows_its_bug_in_transactions() {
     let calm = "workload = { ops_per_second = 10, mix.txn = 0, watchers = 0 }\n";
     let scenario = Scenario::new(&format!("{calm}{}", faults.collect::<String>()));
     scenario.sim(&["real", "in/scenario.toml", "--guests", "--binary", etcd.to_str().unwrap()]).expect(0, &[]);
+}
+
+#[test]
+#[cfg_attr(any(quick, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
+fn a_shell_loop_calls_etcdctl_while_members_and_its_own_processes_fail() {
+    let script = "for n in $(seq 12); do until $CTL put k/$n v; do echo again; done; sleep 1; done; \
+                  until keys=$($CTL get --prefix --keys-only k/); do :; done; echo $keys | wc -w";
+    let etcdctl = ReferenceEtcd::find().etcdctl(Ctl::V36);
+    let fields = format!("on_exit = 'done'\nenv = {{ CTL = {etcdctl:?}, ETCDCTL_ENDPOINTS = '{{endpoints}}' }}\n");
+    // The partition keeps one etcdctl waiting, so that the kill finds it.
+    let faults = "[[faults]]\nkind = 'partition'\non = 'loop'\nat_ms = [5_000]\nduration_ms = 3_000\n\
+                  [[faults]]\nkind = 'kill'\non = 'loop'\nprocess = 'etcdctl\\S* put'\nat_ms = [7_000]\nduration_ms = 1\n";
+    let scenario = Scenario::new(&format!("run_ms = 45_000\n{}{fields}{faults}{MEMBER_FAULTS}", shell("loop", script)));
+    let report = scenario.run();
+    let lines = report.expect(0, &["kill: 1 planned, 1 injected, 1 took effect"]).lines("loop");
+    assert!(lines.contains(&"again") && lines.last() == Some(&"12"), "{lines:?}");
+    scenario.expect_repeats();
 }

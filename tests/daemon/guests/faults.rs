@@ -1,14 +1,12 @@
 //! The faults of processes, clocks and the network hit guests as they hit real machines.
-use super::{Report, Scenario, program};
-
-const CHECK: &str = "[[checks]]\nkind = 'printed'\nline = '.'\n";
+use super::{CHECK, Report, Scenario, fault, program};
 
 /// Runs a client that is connected to a server from 3 s on and reports when the connection ends. The fault lasts from 5
 /// s to 7 s.
-fn connection_under(fault: &str, steps: &[&str]) -> Report {
+fn connection_under(fields: &str, steps: &[&str]) -> Report {
     let server = program("server", &["listen", "sleep 999000"]);
     let client = program("client", &[steps, &["sleep 999000"]].concat());
-    let fault = format!("[[faults]]\n{fault}\nat_ms = [5_000]\nduration_ms = 2_000\n");
+    let fault = fault(fields);
     let report = Scenario::new(&format!("run_ms = 60_000\n{server}{client}start_ms = 3_000\n{CHECK}{fault}")).run();
     assert_ne!(report.code, 1, "{}", report.text);
     report
@@ -72,4 +70,17 @@ fn a_machine_keeps_its_own_directory_when_its_process_starts_again() {
     let report = Scenario::of_steps(&["count", "await-term"], &format!("count = 2\n{CHECK}{faults}")).run();
     assert_eq!(report.expect(0, &[]).lines("a-1"), ["start 1", "terminated", "start 2", "start 3"]);
     assert_eq!(report.lines("a-2"), ["start 1"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_wait_for_a_wall_time_follows_a_jump_of_the_clock() {
+    for way in ["sleep", "condition", "timerfd"] {
+        // Without a jump, the wait would end at 6 s.
+        for (jump_ms, expected_s) in [(60_000, 5.0..5.1), (500, 5.49..5.6), (-60_000, 7.0..7.1)] {
+            let jump = format!("kind = 'clock_jump'\non = 'client'\nms = {jump_ms}");
+            let report = connection_under(&jump, &[&format!("await-wall {way} 3")]);
+            assert!(expected_s.contains(&report.printed("client")[0].0), "{way}, {jump_ms}: {}", report.text);
+        }
+    }
 }

@@ -78,7 +78,10 @@ fn a_command_that_ends_wrongly_is_a_failure_and_one_that_cannot_run_is_none() {
     };
     assert!(failure(specimen(&["exit 3"])).unwrap().why.contains("a ends with exit code 3"));
     assert!(failure(specimen(&["sleep 99000"]).must_exit([0])).unwrap().why.contains("a has not ended"));
-    for (command, why) in [(specimen(&["fork"]), "a calls clone"), (Command::new("./missing"), "a does not start")] {
+    for (command, why) in [
+        (specimen(&["unknown-call", "exit 3"]), "the simulator refused mq_getsetattr"),
+        (Command::new("./missing"), "a does not start"),
+    ] {
         let panic = std::panic::catch_unwind(|| failure(command)).unwrap_err();
         assert!(panic.downcast_ref::<String>().unwrap().contains(&format!("proves nothing: {why}")));
     }
@@ -94,21 +97,30 @@ fn a_check_that_is_made_late_knows_what_was_printed_before() {
     });
 }
 
-/// This test takes half a minute, because a guest counts as hung only after that time.
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_command_can_run_as_root() {
+    Test::default().seeds(1..=1).run(|world| async move {
+        let command = Command::new("/bin/sh").args(["-c", "echo @detcd write {name} $(id -u)"]).must_exit([0]);
+        world.start_command("a", &command);
+        world.start_command("b", &command.run_as_root());
+        sleep(seconds(1)).await;
+        assert_eq!(["a", "b"].map(|name| world.fenced(name).newest()), [Some(1000), Some(0)]);
+    });
+}
+
+/// This test takes half a minute, because a guest counts as hung only after that much CPU time.
 #[test]
 #[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {
-    let dir = tempfile::tempdir().unwrap();
-    let fifo = dir.path().join("fifo");
-    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    let step = format!("count {}", fifo.display());
-    let command = specimen(&[&step]);
+    let step = "sleep 87654";
+    let command = specimen(&["fork", "spin", step]);
     let failure = Test::default().seeds(1..=1).failure(move |world| {
         world.start_command("a", &command);
         sleep(seconds(1))
     });
-    assert!(failure.unwrap().why.starts_with("hang: a has finished no system call for 30 seconds"));
-    assert_eq!(children_with(&step), 0);
+    assert!(failure.unwrap().why.starts_with("hang: a has finished no system call for 30 seconds of CPU time"));
+    assert_eq!(children_with(step), 0);
 }
 
 #[test]

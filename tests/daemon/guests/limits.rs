@@ -1,14 +1,14 @@
-//! The simulator reports what it cannot simulate, and no guest program outlives its run.
+//! The simulator reports mistakes and runs that do not repeat, and no process of a guest outlives its run.
 use std::{
     fs,
-    io::{BufRead, BufReader},
-    path::Path,
+    io::{self, BufRead, BufReader},
+    os::unix::process::{CommandExt, ExitStatusExt},
     process::{Child, Stdio},
 };
 
 use detcd_tests::support::wait;
 
-use super::{Scenario, program};
+use super::{Scenario, program, shell};
 
 /// A simulator whose only guest has printed a line.
 pub struct Running {
@@ -21,10 +21,7 @@ impl Running {
         let mut command = scenario.command(&["run", "in/scenario.toml", "--log", "programs=info"]);
         let mut simulator = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         BufReader::new(simulator.stderr.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
-        let parent = format!("\nPPid:\t{}\n", simulator.id());
-        let ids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-        let mut children = ids.filter(|id: &u32| status(*id).contains(&parent));
-        Running { guest: children.next().expect("the guest runs"), simulator }
+        Running { guest: *descendants(simulator.id()).first().expect("the guest runs"), simulator }
     }
 }
 
@@ -43,62 +40,81 @@ pub fn has_ended(id: u32) -> bool {
     status(id).is_empty() || status(id).contains("State:\tZ")
 }
 
-fn has_machines(dir: &Path) -> bool {
-    fs::read_dir(dir).unwrap().any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with("detcd-machines"))
+/// Returns the children of a process, each followed by its own descendants.
+fn descendants(id: u32) -> Vec<u32> {
+    let parent = format!("\nPPid:\t{id}\n");
+    let ids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let children = ids.filter(|id: &u32| status(*id).contains(&parent));
+    children.flat_map(|child| [vec![child], descendants(child)].concat()).collect()
+}
+
+/// Sends a signal to `target`, which is the simulator or its process group, and checks that nothing is left of it.
+fn interrupt(scenario: &Scenario, simulator: &mut Child, target: i32, signal: i32) {
+    let processes = descendants(simulator.id());
+    assert!(processes.len() >= 3, "{processes:?}");
+    // SAFETY: the call touches no memory, and the simulator is a child that was not waited for.
+    unsafe { libc::kill(target, signal) };
+    assert_eq!(simulator.wait().unwrap().signal(), Some(signal));
+    wait::until("all processes have ended", || processes.iter().copied().all(has_ended));
+    // The folder is also the simulator's `TMPDIR`.
+    let names = fs::read_dir(&scenario.dir).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| !name.to_string_lossy().starts_with("core")).collect::<Vec<_>>(), ["in"]);
 }
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
-fn no_guest_outlives_a_simulator_that_is_killed() {
-    let scenario = Scenario::of_steps(&["print here", "spin"], "");
+fn no_process_of_a_guest_outlives_a_simulator_that_is_killed() {
+    let script = "sleep 999 & (sleep 999; true) & sleep 1; exec ./specimen 'print here' spin";
+    let scenario = Scenario::new(&(shell("a", script) + "files = ['specimen']"));
     for signal in [libc::SIGKILL, libc::SIGTERM, libc::SIGABRT] {
-        let running = Running::start(&scenario);
-        assert!(!has_ended(running.guest));
-        // SAFETY: the call touches no memory, and the process is a child that was not waited for.
-        unsafe { libc::kill(running.simulator.id() as i32, signal) };
-        wait::until("the guest has ended", || has_ended(running.guest));
+        let mut running = Running::start(&scenario);
+        let id = running.simulator.id() as i32;
+        interrupt(&scenario, &mut running.simulator, id, signal);
     }
 }
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
-fn a_call_that_is_not_simulated_ends_the_run_and_says_what_to_do() {
-    for (step, advice) in [
-        (
-            "fork",
-            "a calls clone for a child process, which is not simulated. A program may start threads, but no other \
-             process",
-        ),
-        ("alarm", "a calls alarm, which is not simulated. Use a timeout"),
-        (
-            "signalfd",
-            "a calls signalfd4, which is not simulated. Turn off the part of the program that makes this call, or \
-             test it with `serve`",
-        ),
-    ] {
-        let scenario = Scenario::of_steps(&["print @detcd enter job", step, "sleep 99000"], "");
-        scenario.run().expect(2, &[advice]);
-        assert!(!has_machines(scenario.dir.path()));
+fn an_interrupted_sweep_reports_what_it_has_and_leaves_nothing() {
+    let scenario = Scenario::of_steps(&["fork", "spin"], "");
+    // A terminal sends its signal to the whole process group, which a negative id stands for.
+    for (sign, signal) in [(-1, libc::SIGTERM), (1, libc::SIGTERM), (1, libc::SIGKILL)] {
+        let mut command = scenario.command(&["sweep", "in/scenario.toml", "--seeds", "1..1"]);
+        let mut sweep = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        wait::until("the guest has forked", || descendants(sweep.id()).len() >= 3);
+        let target = sign * sweep.id() as i32;
+        interrupt(&scenario, &mut sweep, target, signal);
+        let summary = io::read_to_string(sweep.stdout.take().unwrap()).unwrap();
+        assert_eq!(summary.contains("0 hold, 0 violated"), signal != libc::SIGKILL, "{summary}");
     }
 }
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_run_that_does_not_repeat_names_the_first_call_that_differs() {
-    let outside = tempfile::tempdir().unwrap();
-    let count = format!("count {}/starts", outside.path().display());
-    let difference = ["THIS RUN DOES NOT REPEAT", "thread 0 of a calls openat, with the result -2", "again: at 2.5"];
-    Scenario::of_steps(&[&count, "exit 1"], "").run().expect(1, &difference);
+    let call = "] write(1, \"drawn ";
+    let sweep = |scenario: &Scenario, seeds| scenario.sim(&["sweep", "in/scenario.toml", "--seeds", seeds]);
+    let failing = Scenario::of_steps(&["rdrand", "exit 1"], "");
+    failing.run().expect(1, &["THIS RUN DOES NOT REPEAT", call, "again: 2.5"]);
+    sweep(&failing, "1..2").expect(1, &["2 runs, of which 2 DID NOT REPEAT", call]);
     // A sweep runs some of the passing seeds twice, to check that they repeat.
-    let sweep =
-        Scenario::of_steps(&[&count], "on_exit = 'done'").sim(&["sweep", "in/scenario.toml", "--seeds", "1..20"]);
-    assert!(sweep.code != 0 && sweep.text.contains("THIS RUN DOES NOT REPEAT"), "{}", sweep.text);
+    let passing = sweep(&Scenario::of_steps(&["rdrand"], "on_exit = 'done'"), "1..20");
+    assert!(passing.code != 0 && passing.text.contains("THIS RUN DOES NOT REPEAT"), "{}", passing.text);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_trace_reads_like_strace_and_does_not_change_the_run() {
+    let scenario = Scenario::of_steps(&["read /etc/missing"], "on_exit = 'done'");
+    scenario.sim(&["run", "in/scenario.toml", "--verbose", "--trace", "trace.txt"]).expect(0, &[&scenario.hash(1)]);
+    let trace = fs::read_to_string(scenario.dir.path().join("trace.txt")).unwrap();
+    let line = regex::Regex::new(r#"(?m)^2\.5\d+s a \[\d+\] openat\(.*"/etc/missing".*\) = -1 ENOENT"#).unwrap();
+    assert!(line.is_match(&trace), "{:?}", trace.lines().find(|line| line.contains("missing")));
 }
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn where_guests_cannot_run_the_error_names_serve() {
-    use std::os::unix::process::CommandExt;
     let scenario = Scenario::of_steps(&[], "");
     let mut command = scenario.command(&["run", "in/scenario.toml"]);
     // This seccomp filter refuses `personality`, as Docker's default profile does.
@@ -153,6 +169,9 @@ fn mistakes_in_programs_are_named_before_the_run() {
     check(&program("My Worker", &[]), "expected a host name");
     check(&format!("workload.clients = 2\n{a}"), "programs replace the simulator's own clients");
     check(&format!("world = 'fast'\n{a}"), "the fast world does not have programs");
+    check(&format!("{a}user = 'postgres'"), "guest, root");
+    check(&fault("kind = 'kill'\non = 'n1'\nprocess = 'x'"), "a member is a single process");
+    check(&fault("kind = 'pause'\non = 'a'\nprocess = '('"), "expected a regular expression");
     check(&fault("kind = 'kill'\non = 'b'"), "n7, a");
     check(
         &fault("kind = 'disk_full'\non = 'a'"),

@@ -7,6 +7,10 @@ mod faults;
 mod kernel;
 mod library;
 mod limits;
+mod machines;
+mod network;
+mod processes;
+mod refusals;
 
 use std::{fs, process::Command};
 
@@ -15,6 +19,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const SPECIMEN: &str = env!("CARGO_BIN_EXE_specimen");
+/// A check that holds if any program prints anything.
+const CHECK: &str = "[[checks]]\nkind = 'printed'\nline = '.'\n";
 
 /// A scenario file in its own folder, next to a link to the program `specimen`.
 struct Scenario {
@@ -49,6 +55,13 @@ impl Scenario {
         Scenario::new(&format!("{}{more}", program("a", steps)))
     }
 
+    /// Writes a file into the scenario's folder.
+    fn write(&self, name: &str, text: &str) {
+        let path = self.dir.path().join("in").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(simulator());
         command.args(args).current_dir(&self.dir).env("TMPDIR", self.dir.path());
@@ -81,6 +94,15 @@ impl Scenario {
 
 fn program(name: &str, steps: &[&str]) -> String {
     format!("[[programs]]\nname = '{name}'\ncommand = {:?}\n", [&["./specimen"], steps].concat())
+}
+
+fn shell(name: &str, script: &str) -> String {
+    format!("[[programs]]\nname = '{name}'\ncommand = ['/bin/sh', '-c', {script:?}]\n")
+}
+
+/// Returns a fault with these fields that lasts from 5 s to 7 s.
+fn fault(fields: &str) -> String {
+    format!("[[faults]]\n{fields}\nat_ms = [5_000]\nduration_ms = 2_000\n")
 }
 
 impl Report {

@@ -368,8 +368,12 @@ impl Injector {
         let Some(program) = &planned.program else {
             return Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), guest: None };
         };
-        let running: Vec<_> =
+        let mut running: Vec<_> =
             self.context.guests.iter().filter(|guest| guest.is_called(program) && guest.works()).collect();
+        let has_process = |guest: &&Guest| planned.fault.process().is_some_and(|it| !guest.processes(it).is_empty());
+        if running.iter().any(has_process) {
+            running.retain(has_process);
+        }
         let guest = (!running.is_empty()).then(|| planned.seed.child("guest", 0).draws().one_of(&running).clone());
         Chosen { nodes: Vec::new(), guest }
     }

@@ -29,12 +29,15 @@ use crate::{
     injected_bugs::InjectedBug,
     monitor::{
         coverage::Coverage,
-        recorder::{GuestCall, Recorder},
+        recorder::{
+            Recorder,
+            guest_calls::{Fingerprints, GuestCalls},
+        },
         replay_check::ProvenRecorder,
         store_observer,
-        watchdog::{self, Abort, Ended},
+        watchdog::{self, Abort, Ended, STALL},
     },
-    programs::{Cleanup, PROGRAMS_MAX, Programs, Settings, Stop},
+    programs::{Cleanup, PROGRAMS, PROGRAMS_MAX, Programs, Settings, Stop},
     scenario::{Recovers, Scenario, World, schedule::Schedule},
     workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient},
 };
@@ -55,6 +58,8 @@ pub struct Plan {
     pub bug: Option<InjectedBug>,
     /// A file that gets a line for every event in the run's hash.
     pub trace: Option<PathBuf>,
+    /// The system calls of an earlier run of this plan, with which those of this run are compared.
+    pub repeats: Option<Fingerprints>,
     pub fork: Option<Fork>,
     pub recording: Recording,
     /// A program that runs in place of the scenario's clients. The run is over when it ends.
@@ -109,6 +114,7 @@ impl Plan {
             interleaving,
             bug,
             trace: None,
+            repeats: None,
             fork: None,
             recording: Recording::Checked,
             program: None,
@@ -159,7 +165,7 @@ pub struct Run {
     pub coverage: Coverage,
     /// The reason why the run was aborted. A violation that a checker reports does not count as an abort.
     pub abort: Option<Abort>,
-    pub guest_calls: Vec<GuestCall>,
+    pub guest_calls: GuestCalls,
 }
 
 impl Run {
@@ -169,6 +175,11 @@ impl Run {
             Verdict::Undecided { why } if *name == checker => Some(why.clone()),
             _ => None,
         })
+    }
+
+    /// Whether a checker has found a violation.
+    pub fn has_violation(&self) -> bool {
+        self.checkers.iter().any(|(_, verdict)| matches!(verdict, Verdict::Violated(_)))
     }
 
     /// Whether the simulation's thread still runs. If it does, it can be stopped only by exiting the process.
@@ -213,7 +224,7 @@ pub fn execute<F: Future<Output = ()>>(
     collect(&shared.lock(), ended, plan.scenario.cluster.election_ms)
 }
 
-fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: u64) -> Run {
+fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, election_ms: u64) -> Run {
     let recorder = shared.recorder.as_ref();
     abort = abort.or(shared.failure.clone());
     if abort.is_none()
@@ -226,16 +237,27 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: 
         let text = format!("after the faults, these machines did not join or leave the cluster as planned: {machines}");
         abort = Some(Abort { kind: "incomplete", text });
     }
-    let abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: "contract", text }));
+    let mut abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: "contract", text }));
     // A simulation that hangs may hold the lock on the record. In that case the report has only the reason for the
     // abort, without the history or the checkers' results.
     let results = recorder.and_then(|recorder| {
         recorder.try_with(LOCK_TIMEOUT, |record| {
+            // A run that was aborted has not written the end of its trace. An error must not cost it its report.
+            let _ = record.flush();
             let history = std::mem::take(&mut record.history);
             (record.hash(), history, record.checkers.finish(), std::mem::take(&mut record.guest_calls))
         })
     });
     let ((hash, events), history, checkers, guest_calls) = results.unwrap_or_default();
+    if let Some(hang) = abort.as_mut().filter(|abort| abort.kind == "hang" && is_in_guest)
+        && let Some(text) = guest_calls.excuse(&hang.text)
+    {
+        *hang = Abort { kind: STALL, text };
+    }
+    let checks = match &abort {
+        Some(Abort { kind: STALL, text }) => vec![(PROGRAMS, Verdict::Undecided { why: text.clone() })],
+        _ => shared.checks.clone(),
+    };
     Run {
         hash,
         events,
@@ -244,7 +266,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: 
         coverage: Coverage::of(&history),
         history,
         faults: injector::fault_stats(&shared.faults),
-        checkers: [shared.checks.clone(), checkers].concat(),
+        checkers: [checks, checkers].concat(),
         abort,
         guest_calls,
     }
@@ -279,7 +301,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     if !plan.has_programs() {
         start_clients(&cluster, &common, scenario.calls.as_deref(), &end);
     }
-    let (programs, _cleanup) = programs(&scenario, &cluster.net, &recorder, seed);
+    let (programs, _cleanup) = programs(&plan, &cluster.net, &recorder);
     programs.start_all(&scenario.programs.all, scenario.programs.folder());
     let schedule = plan.schedule();
     let election = Duration::from_millis(scenario.cluster.election_ms);
@@ -316,14 +338,16 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
 }
 
 /// Creates the set of a run's programs. None of the programs has a machine yet.
-pub fn programs(scenario: &Scenario, net: &SimNet, recorder: &Recorder, seed: Seed) -> (Programs, Cleanup) {
+pub fn programs(plan: &Plan, net: &SimNet, recorder: &Recorder) -> (Programs, Cleanup) {
+    recorder.with(|record| record.guest_calls.expected = plan.repeats.clone());
+    let scenario = &plan.scenario;
     let settings = Settings {
         members: scenario.cluster.nodes,
         wall: Duration::from_secs(scenario.clock.epoch_s),
         drift_ppm_max: scenario.clock.drift_ppm_max,
         patterns: scenario.programs.patterns.clone(),
     };
-    Programs::new(net.clone(), recorder.clone(), seed, settings)
+    Programs::new(net.clone(), recorder.clone(), Seed(plan.seed), settings)
 }
 
 /// Waits until the phases are over, or until a program ends the run early.
@@ -505,7 +529,7 @@ mod tests {
         is_locked.recv().unwrap();
         let shared = Shared { recorder: Some(recorder), ..Shared::default() };
         let abort = Abort { kind: "hang", text: String::new() };
-        let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()) };
+        let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()), is_in_guest: false };
         assert_eq!(collect(&shared, ended, 1_000).abort, Some(abort));
         unlock.send(()).unwrap();
         holder.join().unwrap();

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use detcd_world::seed::Seed;
+use regex_lite::Regex;
 use toml::Value;
 
 use crate::fields::{Fields, PPM_PER_PERCENT, Span};
@@ -70,6 +71,18 @@ impl FaultFields<'_, '_> {
                 let chosen = choices.iter().find(|(_, choice)| choice == value);
                 list.push((name, chosen.expect("the value is one of the choices").0.into()));
             }
+        }
+    }
+
+    /// Visits an optional regular expression, which is listed only if it is set.
+    pub fn pattern(&mut self, name: &'static str, doc: &str, value: &mut Option<Regex>) {
+        match self {
+            FaultFields::Read(fields) => match fields.text(name, doc, false).as_deref().map(Regex::new).transpose() {
+                Ok(pattern) => *value = pattern,
+                Err(error) => fields.wrong(name, format!("{error}; expected a regular expression")),
+            },
+            FaultFields::Draw { .. } => {}
+            FaultFields::List(list) => list.extend(value.iter().map(|pattern| (name, pattern.as_str().into()))),
         }
     }
 

@@ -35,6 +35,7 @@ mod trials;
 use std::fmt::Debug;
 
 use detcd_world::seed::Seed;
+use regex_lite::Regex;
 use tonic::async_trait;
 
 pub use self::{clock::record_drift, effect::Effect, fields::FaultFields};
@@ -77,6 +78,11 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
 
     fn properties(&self) -> Properties {
         Properties::NONE
+    }
+
+    /// The pattern for the command line of a process, if the fault hits only one process of a program.
+    fn process(&self) -> Option<&Regex> {
+        None
     }
 
     /// The links that the fault cuts, if it cuts any.

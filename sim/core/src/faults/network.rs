@@ -248,8 +248,8 @@ impl Fault for Loss {
     }
 
     fn description(&self) -> &'static str {
-        "Some of the TCP segments that the target sends or receives are lost, and have to be sent again. This packet \
-         loss adds to `network.loss_percent`."
+        "Some of the TCP segments that the target sends or receives are lost, and have to be sent again. The same \
+         share of UDP datagrams is lost for good. This packet loss adds to `network.loss_percent`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -1,21 +1,29 @@
 //! Process faults and power losses.
 use std::convert::Infallible;
 
-use detcd_history::{ExitKind, NodeNumber};
+use detcd_history::{Event, ExitKind, NodeNumber};
 use detcd_world::seed::TryRng;
+use regex_lite::Regex;
 use tonic::async_trait;
 
 use super::{Effect, Fault, FaultFields, Injection, Properties};
-use crate::programs::Guest;
+use crate::programs::{Guest, GuestProcess};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
-    vec![Box::new(PowerLoss { torn: true }), Box::new(Kill), Box::new(Stop), Box::new(Pause)]
+    vec![
+        Box::new(PowerLoss { torn: true }),
+        Box::new(Kill::default()),
+        Box::new(Stop::default()),
+        Box::new(Pause::default()),
+    ]
 }
 
 pub fn lasting() -> Vec<Box<dyn Fault>> {
-    vec![Box::new(Kill), Box::new(Pause)]
+    vec![Box::new(Kill::default()), Box::new(Pause::default())]
 }
 
+const PROCESS_DOC: &str = "If the target is a program, this regular expression makes the fault hit only one of its \
+    processes. The seed picks one whose command line matches. If there is none, the fault has no effect.";
 const DISABLING: Properties = Properties { disables_target: true, ..Properties::OF_ANY_MACHINE };
 
 #[derive(Debug, Clone)]
@@ -31,7 +39,7 @@ impl Fault for PowerLoss {
 
     fn description(&self) -> &'static str {
         "The machine loses power, and with it the data that was not synced. It boots again when the fault ends. A \
-         program's files are real files, so they lose nothing."
+         program's files lose nothing."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -81,8 +89,10 @@ impl TryRng for Zeros {
     }
 }
 
-#[derive(Debug, Clone)]
-struct Kill;
+#[derive(Debug, Clone, Default)]
+struct Kill {
+    process: Option<Regex>,
+}
 
 #[async_trait]
 impl Fault for Kill {
@@ -95,6 +105,16 @@ impl Fault for Kill {
          even if it was not synced."
     }
 
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "The process gets SIGKILL, and only the program itself can replace it. If it is the program's \
+                   first process, the fault hits the whole program.";
+        fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
+    }
+
+    fn process(&self) -> Option<&Regex> {
+        self.process.as_ref()
+    }
+
     fn properties(&self) -> Properties {
         DISABLING
     }
@@ -104,6 +124,14 @@ impl Fault for Kill {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(pattern) = &self.process {
+            let Some(process) = injection.choose_process(pattern) else { return 0 };
+            if !process.is_first {
+                process.kill();
+                injection.wait_for_end().await;
+                return 1;
+            }
+        }
         if let Some(guest) = injection.guest {
             return injection.stop_guest_until_end(guest, Guest::kill).await;
         }
@@ -111,8 +139,10 @@ impl Fault for Kill {
     }
 }
 
-#[derive(Debug, Clone)]
-struct Stop;
+#[derive(Debug, Clone, Default)]
+struct Stop {
+    process: Option<Regex>,
+}
 
 const STOPPED: &[ExitKind] = &[ExitKind::Stopped];
 
@@ -127,6 +157,16 @@ impl Fault for Stop {
          first."
     }
 
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "The process gets SIGTERM, and SIGKILL if it still runs when the fault ends. Only the program itself \
+                   can replace it. If it is the program's first process, the fault hits the whole program.";
+        fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
+    }
+
+    fn process(&self) -> Option<&Regex> {
+        self.process.as_ref()
+    }
+
     fn properties(&self) -> Properties {
         DISABLING
     }
@@ -137,6 +177,14 @@ impl Fault for Stop {
 
     /// Returns how many processes ended in time.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(pattern) = &self.process {
+            let Some(process) = injection.choose_process(pattern) else { return 0 };
+            if !process.is_first {
+                process.ask_to_stop();
+                injection.wait_for_end().await;
+                return u64::from(!process.kill());
+            }
+        }
         if let Some(guest) = injection.guest {
             guest.hold();
             guest.ask_to_stop();
@@ -163,8 +211,10 @@ impl Fault for Stop {
     }
 }
 
-#[derive(Debug, Clone)]
-struct Pause;
+#[derive(Debug, Clone, Default)]
+struct Pause {
+    process: Option<Regex>,
+}
 
 #[async_trait]
 impl Fault for Pause {
@@ -177,6 +227,15 @@ impl Fault for Pause {
          running."
     }
 
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "The process gets SIGSTOP, and SIGCONT when the fault ends. The other processes keep running.";
+        fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
+    }
+
+    fn process(&self) -> Option<&Regex> {
+        self.process.as_ref()
+    }
+
     fn properties(&self) -> Properties {
         DISABLING
     }
@@ -187,6 +246,12 @@ impl Fault for Pause {
 
     /// Returns the number of processes that stayed paused until the fault ended.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(pattern) = &self.process {
+            let Some(process) = injection.choose_process(pattern) else { return 0 };
+            process.pause();
+            injection.wait_for_end().await;
+            return process.resume().into();
+        }
         if let Some(guest) = injection.guest {
             let pause = guest.pause();
             injection.wait_for_end().await;
@@ -201,6 +266,19 @@ impl Fault for Pause {
 }
 
 impl Injection<'_> {
+    /// Picks one of the target's processes whose command line matches.
+    fn choose_process(&self, pattern: &Regex) -> Option<GuestProcess> {
+        let guest = self.guest?;
+        let mut matching = guest.processes(pattern);
+        if matching.is_empty() {
+            let text = format!("has no process that matches '{pattern}'");
+            self.context.recorder.record(Event::Note { program: guest.name().into(), text: text.into() });
+            return None;
+        }
+        let place = self.seed.child("process", 0).draws().below(matching.len() as u64);
+        Some(matching.swap_remove(place as usize))
+    }
+
     /// Stops the processes, and restarts them when the fault ends. No other fault starts them before that. `stop`
     /// returns whether there was a process. Returns how many were stopped.
     async fn stop_until_end(&self, stop: impl Fn(NodeNumber) -> bool) -> u64 {

@@ -65,7 +65,7 @@ impl Calls {
     }
 }
 
-fn shorten(text: &str) -> Text {
+pub(super) fn shorten(text: &str) -> Text {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]).into(),
         None => text.into(),
@@ -272,7 +272,7 @@ impl<S> Observed<S> {
         }
     }
 
-    fn has_failed(&mut self, error: &io::Error) {
+    pub(super) fn has_failed(&mut self, error: &io::Error) {
         self.has_ended(if error.kind() == io::ErrorKind::TimedOut { "has timed out" } else { "was reset" });
     }
 }

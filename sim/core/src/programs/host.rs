@@ -1,32 +1,38 @@
 //! Gives a guest the clocks and the network of its machine.
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddrV4},
+    net::{Ipv4Addr, SocketAddrV4},
     pin::Pin,
-    task::{Context, Poll, Waker},
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
-use detcd_guest::{Clocks, KeepAlive, Listener, Machine, Output, Stream, SystemCall};
+use detcd_guest::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall};
 use detcd_history::{Host as Peer, Text};
 use detcd_node::runtime::host::Clock;
 use detcd_world::{
     addresses::{CLIENT_PORT, host_of},
     clock::SimClock,
-    net::{Backoff, ProcessNet, SimListener, SimStream},
+    net::{self, Backoff, ProcessNet, SimListener, SimStream},
 };
 use futures::{FutureExt, future::LocalBoxFuture};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::capture::{Calls, Observed};
+use super::{
+    capture::{Calls, Observed},
+    version_4,
+};
 use crate::monitor::recorder::Recorder;
 
-/// The first three bytes of the addresses of [`Host::loopback`].
-const LOOPBACKS: [u8; 3] = [10, 0, 2];
 /// A time that is longer than any run.
 const DECADE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// The environment of one process of a guest.
+/// The name and the address of each machine of a run. A test may add machines while guests run.
+pub type Hosts = Arc<Mutex<Vec<(String, Ipv4Addr)>>>;
+
+/// The environment of a guest, from one start to its end.
 pub struct Host {
     pub name: Text,
     /// The guest's number in its run.
@@ -34,9 +40,7 @@ pub struct Host {
     pub address: Ipv4Addr,
     pub clock: SimClock,
     pub net: ProcessNet,
-    /// The guest's loopback interface. It is a separate machine in the simulated network, which no other machine
-    /// reaches and no fault hits.
-    pub loopback: ProcessNet,
+    pub hosts: Hosts,
     pub calls: Calls,
     pub recorder: Recorder,
     pub print: Box<Print>,
@@ -45,10 +49,12 @@ pub struct Host {
 /// A callback that gets each line that a guest prints.
 type Print = dyn Fn(Output, &str);
 
-/// The loopback address of the guest with this number.
-pub fn loopback_address(number: u64) -> IpAddr {
-    let [a, b, c] = LOOPBACKS;
-    Ipv4Addr::new(a, b, c, number as u8).into()
+/// Fails unless the address is in the subnet of the members or in that of the programs.
+fn check_route(to: SocketAddrV4) -> io::Result<()> {
+    match to.ip().octets() {
+        [10, 0, 0 | 1, _] => Ok(()),
+        _ => Err(io::ErrorKind::NetworkUnreachable.into()),
+    }
 }
 
 impl Machine for Host {
@@ -60,6 +66,10 @@ impl Machine for Host {
         self.address
     }
 
+    fn hosts(&self) -> Vec<(String, Ipv4Addr)> {
+        self.hosts.lock().clone()
+    }
+
     fn clocks(&self) -> Clocks {
         Clocks { monotonic: self.clock.now(), wall: self.clock.wall() }
     }
@@ -68,29 +78,42 @@ impl Machine for Host {
         self.clock.wake_after(time, task);
     }
 
-    fn listen(&self, address: SocketAddrV4) -> io::Result<Box<dyn Listener>> {
-        let own = Some(&self.net).filter(|_| !address.ip().is_loopback());
-        let loopback = Some(&self.loopback).filter(|_| *address.ip() != self.address);
-        let listeners = own.into_iter().chain(loopback).map(|net| net.listen_on(address.port()));
-        Ok(Box::new(Port { listeners: listeners.collect::<io::Result<_>>()?, calls: self.calls.clone() }))
+    fn wake_at_jump(&self, task: &Waker) {
+        self.clock.wake_at_jump(task);
     }
 
-    fn connect(&self, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let net = if to.ip().is_loopback() { self.loopback.clone() } else { self.net.clone() };
+    fn listen(&self, port: u16) -> io::Result<Box<dyn Listener>> {
+        Ok(Box::new(Port { listener: self.net.listen_on(port)?, calls: self.calls.clone() }))
+    }
+
+    fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        let net = self.net.clone();
         let calls = self.calls.clone();
         let connect = async move {
-            let stream = match to.ip().octets() {
-                [127, ..] => net.connect_to((net.ip(), to.port())).await,
-                [10, 0, 0 | 1, _] => net.connect_to(((*to.ip()).into(), to.port())).await,
-                _ => Err(io::ErrorKind::NetworkUnreachable.into()),
+            let record = |error: &io::Error| calls.not_connected(to.to_string(), error);
+            check_route(to).inspect_err(record)?;
+            let stream = net.connect_from(port, ((*to.ip()).into(), to.port())).await.inspect_err(record)?;
+            let observed = match host_of(stream.peer()) {
+                Peer::Node(node) if to.port() == CLIENT_PORT => calls.observe(stream, node),
+                _ => calls.observe_end(stream, to.to_string()),
             };
-            let stream = stream.inspect_err(|error| calls.not_connected(to.to_string(), error))?;
-            Ok(match host_of(stream.peer()) {
-                Peer::Node(node) if to.port() == CLIENT_PORT => Connection::boxed(calls.observe(stream, node)),
-                _ => Connection::boxed(calls.observe_end(stream, to.to_string())),
-            })
+            Ok(Connection::boxed(observed, to))
         };
         connect.boxed_local()
+    }
+
+    fn send(&self, Datagram { from, to, payload }: Datagram) -> io::Result<()> {
+        check_route(to)?;
+        let data = match payload {
+            Payload::Data(data) => Some(data),
+            Payload::PortUnreachable => None,
+        };
+        self.net.send_datagram(net::Datagram { from, to, data })
+    }
+
+    fn poll_receive(&self, cx: &mut Context<'_>) -> Poll<Datagram> {
+        let net::Datagram { from, to, data } = ready!(self.net.poll_datagram(cx));
+        Poll::Ready(Datagram { from, to, payload: data.map_or(Payload::PortUnreachable, Payload::Data) })
     }
 
     fn print(&self, output: Output, line: &str) {
@@ -100,66 +123,87 @@ impl Machine for Host {
     fn returned(&self, call: SystemCall) {
         self.recorder.system_call(self.number, &self.name, call);
     }
+
+    fn refused(&self, call: &SystemCall) {
+        self.recorder.refused_call(&self.name, call);
+    }
 }
 
 struct Port {
-    listeners: Vec<SimListener>,
+    listener: SimListener,
     calls: Calls,
 }
 
 impl Listener for Port {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Box<dyn Stream>>> {
-        let accepted = self.listeners.iter().map(|listener| listener.poll_accept(cx)).find(Poll::is_ready);
-        accepted.unwrap_or(Poll::Pending).map_ok(|stream| {
-            let peer = stream.peer().to_string();
-            Connection::boxed(self.calls.observe_end(stream, peer))
+        self.listener.poll_accept(cx).map_ok(|stream| {
+            let peer = SocketAddrV4::new(version_4(stream.peer()), stream.source_port());
+            Connection::boxed(self.calls.observe_end(stream, peer.ip().to_string()), peer)
         })
     }
 }
 
-struct Connection(Observed<SimStream>);
+struct Connection {
+    stream: Observed<SimStream>,
+    peer: SocketAddrV4,
+}
 
 impl Connection {
-    fn boxed(observed: Observed<SimStream>) -> Box<dyn Stream> {
-        observed.inner().close_at_death();
-        Box::new(Connection(observed))
+    /// Wraps a new connection. As on Linux, it sends no keepalive probes until it is told to.
+    fn boxed(stream: Observed<SimStream>, peer: SocketAddrV4) -> Box<dyn Stream> {
+        stream.inner().close_at_death();
+        let mut connection = Connection { stream, peer };
+        connection.set_keep_alive(None);
+        Box::new(connection)
     }
 }
 
 impl Stream for Connection {
-    fn peer(&self) -> Ipv4Addr {
-        let IpAddr::V4(peer) = self.0.inner().peer() else { unreachable!("all addresses are of version 4") };
-        if peer.octets()[..3] == LOOPBACKS { Ipv4Addr::LOCALHOST } else { peer }
+    fn peer(&self) -> SocketAddrV4 {
+        self.peer
     }
 
-    /// Returns a port from Linux's default ephemeral range (`ip_local_port_range` in `ip(7)`).
-    fn ephemeral_port(&self) -> u16 {
-        32_768 + (self.0.inner().number() % 28_000) as u16
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.stream.inner().poll_writable(cx)
+    }
+
+    fn poll_failure(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let error = ready!(self.stream.inner().poll_failure(cx));
+        self.stream.has_failed(&error);
+        Poll::Ready(error)
+    }
+
+    fn set_resets_at_close(&mut self, resets: bool) {
+        self.stream.inner().set_resets_at_close(resets);
+    }
+
+    fn set_user_timeout(&mut self, timeout: Option<Duration>) {
+        self.stream.inner().set_user_timeout(timeout);
     }
 
     fn set_keep_alive(&mut self, keep_alive: Option<KeepAlive>) {
         let KeepAlive { idle, interval, probes } =
             keep_alive.unwrap_or(KeepAlive { idle: DECADE, interval: DECADE, probes: 1 });
-        self.0.inner().set_probe(Backoff { first: idle, longest: interval, retries: probes });
+        self.stream.inner().set_probe(Backoff { first: idle, longest: interval, retries: probes });
     }
 }
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, into)
+        Pin::new(&mut self.stream).poll_read(cx, into)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

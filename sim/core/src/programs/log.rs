@@ -52,8 +52,17 @@ impl Log {
         self.fail_as("check", program, why);
     }
 
+    /// Fails the run because a guest does not work. If the simulator has refused a call of any guest, that may be the
+    /// cause, so the run is undecided instead.
+    pub fn blame(&self, kind: &'static str, program: &str, why: String) {
+        match self.0.recorder.with(|record| record.guest_calls.excuse(&why)) {
+            Some(excuse) => self.give_up(excuse),
+            None => self.fail_as(kind, program, why),
+        }
+    }
+
     /// Fails the run with this [`Abort::kind`].
-    pub fn fail_as(&self, kind: &'static str, program: &str, why: String) {
+    fn fail_as(&self, kind: &'static str, program: &str, why: String) {
         if self.stop().is_none() {
             self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into() });
             self.end(Stop::Failed(Abort { kind, text: why }));

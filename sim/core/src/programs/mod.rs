@@ -4,7 +4,7 @@
 //! [`capture`] and the [`checks`] with guests.
 //!
 //! - `options.rs` reads a scenario's programs, and `patterns.rs` reads its checks.
-//! - `guest.rs` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
+//! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
 //!   sockets.
 //! - `output.rs` feeds printed lines to the checks.
 //! - `log.rs` records what programs do, and why they end the run.
@@ -21,14 +21,14 @@ mod patterns;
 mod words;
 
 use std::{
-    io,
     net::{IpAddr, Ipv4Addr},
     path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use detcd_guest::Directories;
+pub use detcd_guest::User;
+use detcd_guest::{Disk, Installation};
 use detcd_history::NodeNumber;
 use detcd_oracle::checkers::Verdict;
 use detcd_world::{
@@ -40,9 +40,9 @@ use detcd_world::{
 };
 use parking_lot::Mutex;
 
-use self::{checks::Checks, guest::Setup, output::Reader};
+use self::{checks::Checks, guest::Setup, host::Hosts, output::Reader};
 pub use self::{
-    guest::{Guest, Pause},
+    guest::{Guest, GuestProcess, Pause},
     log::{Log, Stop},
     options::{OnExit, ProgramOptions},
     output::MARK,
@@ -67,13 +67,12 @@ struct Shared {
     log: Log,
     checks: Checks,
     reader: Arc<Reader>,
+    hosts: Hosts,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The guests' directories, which are created when the first guest is added.
-    directories: Option<Directories>,
     guests: Vec<Guest>,
     /// The number of machine addresses that have been allocated.
     machines: u64,
@@ -88,7 +87,7 @@ pub struct Settings {
     pub patterns: Vec<Pattern>,
 }
 
-/// Ends all guests and removes their directories when it is dropped, even during a panic.
+/// Ends all guests and frees their disks when it is dropped, even during a panic.
 pub struct Cleanup(Programs);
 
 impl Programs {
@@ -96,7 +95,10 @@ impl Programs {
         let log = Log::new(recorder);
         let checks = Checks::new(log.clone());
         let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), log.clone()));
-        let programs = Programs(Arc::new(Shared { net, seed, settings, log, checks, reader, state: Mutex::default() }));
+        let member = |number| (NodeNumber(number).to_string(), version_4(node_ip(number)));
+        let hosts = Arc::new(Mutex::new((1..=settings.members).map(member).collect()));
+        let programs =
+            Programs(Arc::new(Shared { net, seed, settings, log, checks, reader, hosts, state: Mutex::default() }));
         (programs.clone(), Cleanup(programs))
     }
 
@@ -133,53 +135,38 @@ impl Programs {
 
     /// Makes the machine for this instance of a program. If that fails, the run ends.
     pub fn add(&self, options: &ProgramOptions, instance: u64, address: IpAddr, folder: &Path) -> Guest {
-        let Shared { net, seed, settings, log, reader, state, .. } = &*self.0;
+        let Shared { net, seed, settings, log, reader, hosts, state, .. } = &*self.0;
         let name = options.instance(instance);
         let urls: Vec<_> = (1..=settings.members).map(|number| client_url(NodeNumber(number))).collect();
         let command = options.command(instance, address, &urls.join(","), folder);
-        let mounts = options
-            .files(folder)
-            .and_then(|files| self.add_directory(&name, version_4(address), &files).map_err(|error| error.to_string()));
+        let seed = seed.child(&format!("guest {name}"), 0);
+        let disk = options.files(instance, folder).and_then(|files| {
+            let installation =
+                Installation { files, user: options.user, wall: settings.wall, seed: seed.child("disk", 0).0 };
+            Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
+        });
+        let host = (name.clone(), version_4(address));
+        // A member that runs as a guest is already listed.
+        if options::is_host_name(&name) && !hosts.lock().contains(&host) {
+            hosts.lock().push(host);
+        }
         let mut state = state.lock();
         let number = state.guests.len() as u64;
-        let seed = seed.child(&format!("guest {name}"), 0);
-        let guest = Guest::new(Setup {
+        let setup = Setup {
             clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
             name: name.into(),
             number,
             address: version_4(address),
-            launch: command.and_then(|command| Ok((command, mounts?))),
+            hosts: hosts.clone(),
             options: options.clone(),
             seed,
             net: net.clone(),
             log: log.clone(),
             reader: reader.clone(),
-        });
+        };
+        let guest = Guest::new(setup, command.and_then(|command| Ok((command, disk?))));
         state.guests.push(guest.clone());
         guest
-    }
-
-    fn add_directory(
-        &self,
-        name: &str,
-        address: Ipv4Addr,
-        files: &[std::path::PathBuf],
-    ) -> io::Result<detcd_guest::Mounts> {
-        let mut state = self.0.state.lock();
-        let directories = match &mut state.directories {
-            Some(directories) => directories,
-            none => {
-                let directories = none.insert(Directories::new()?);
-                for number in 1..=self.0.settings.members {
-                    directories.add_host(&NodeNumber(number).to_string(), version_4(node_ip(number)))?;
-                }
-                directories
-            }
-        };
-        if options::is_host_name(name) {
-            directories.add_host(name, address)?;
-        }
-        directories.add_machine(address, files)
     }
 
     /// Called when the run is over. Fails the run if something that should have happened by now has not. The guests are
@@ -213,9 +200,8 @@ impl Programs {
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
-        let State { directories, guests, .. } = std::mem::take(&mut *self.0.0.state.lock());
+        let State { guests, .. } = std::mem::take(&mut *self.0.0.state.lock());
         guests.iter().for_each(Guest::abandon);
-        drop(directories);
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use detcd_guest::Command;
+use detcd_guest::{Command, User};
 
 use crate::fields::{Fields, Span};
 
@@ -20,6 +20,7 @@ pub struct ProgramOptions {
     pub env: BTreeMap<String, String>,
     /// The files that are copied into the directory of each machine.
     pub files: Vec<String>,
+    pub user: User,
     pub count: u64,
     pub start_ms: Span,
     pub on_exit: OnExit,
@@ -43,11 +44,19 @@ pub enum OnExit {
 
 const ON_EXIT: [(&str, OnExit); 4] =
     [("fail", OnExit::Fail), ("restart", OnExit::Restart), ("stay", OnExit::Stay), ("done", OnExit::Done)];
+const USERS: [(&str, User); 2] = [("guest", User::Guest), ("root", User::Root)];
 const DAY_MS: i64 = 86_400_000;
 /// The default start time of a program. A cluster has a leader by then.
 const START_MS: i64 = 2_500;
 const COUNT_MAX: u64 = 50;
 const RESTART_MS: u64 = 1_000;
+const COMMAND_DOC: &str = "This list has the program's binary, followed by its arguments. It is required. A path with \
+    a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
+    replaced in the arguments:\n\n\
+    - `{endpoints}` becomes the client URLs of the members (`http://10.0.0.1:2379,...`), which serve gRPC and JSON.\n\
+    - `{name}` becomes the host name of the machine, and `{address}` its IP address.\n\
+    - `{number}` becomes the number of the machine, counted from 1.\n\
+    - `{folder}` becomes the absolute path of the scenario's folder, also in the path of the binary.";
 
 impl ProgramOptions {
     /// Creates the options for one instance that starts at once and must not exit.
@@ -57,6 +66,7 @@ impl ProgramOptions {
             command: vec![program],
             env: BTreeMap::new(),
             files: Vec::new(),
+            user: User::Guest,
             count: 1,
             start_ms: Span::just(0),
             on_exit: OnExit::Fail,
@@ -74,14 +84,7 @@ impl ProgramOptions {
         if name.as_ref().is_some_and(|name| !is_host_name(name)) {
             fields.wrong("name", "expected a host name: lowercase letters, digits and hyphens, starting with a letter");
         }
-        let command_doc = "This list has the program's binary, followed by its arguments. It is required. A path with \
-                           a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. \
-                           These placeholders are replaced in the arguments:\n\n\
-            - `{endpoints}` becomes the client URLs of the members (`http://10.0.0.1:2379,...`), which serve gRPC and \
-            JSON.\n\
-            - `{name}` becomes the host name of the machine, and `{address}` its IP address.\n\
-            - `{number}` becomes the number of the machine, counted from 1.";
-        let command = fields.texts("command", command_doc).unwrap_or_default();
+        let command = fields.texts("command", COMMAND_DOC).unwrap_or_default();
         if command.first().is_none_or(String::is_empty) {
             fields.wrong(
                 "command",
@@ -96,8 +99,12 @@ impl ProgramOptions {
         }
         let doc = "These files and folders, such as the program's script, are copied into its working directory \
                    `/machine`. The paths are relative to the scenario's folder. The directory keeps its contents when \
-                   the program restarts.";
+                   the program restarts. A copy keeps only the last part of its path. With `{name}` or `{number}` in a \
+                   path, as in `conf/{name}/app.yaml`, each machine gets its own file.";
         let files = fields.texts("files", doc).unwrap_or_default();
+        let doc = "The program runs as this user of its simulated machine, whoever runs the simulator. `guest` is an \
+                   ordinary user with the id 1000. `root` has no further rights on your computer.";
+        let user = fields.choice("user", doc, &USERS, User::Guest);
         let doc = "This many machines each run one copy of the program.";
         let count = fields.number("count", doc, 1..=COUNT_MAX, 1);
         let doc = "The program is started for the first time when the run has lasted this long. The default leaves the \
@@ -123,7 +130,7 @@ impl ProgramOptions {
                    exception in a thread.";
         let may_panic = fields.flag("may_panic", doc, false);
         let name = name.unwrap_or_default();
-        ProgramOptions { name, command, env, files, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
+        ProgramOptions { name, command, env, files, user, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
     }
 
     /// The name of the machine with this number, counted from 1.
@@ -146,9 +153,9 @@ impl ProgramOptions {
             ("{name}", &name),
             ("{number}", &number.to_string()),
             ("{address}", &address.to_string()),
+            ("{folder}", &absolute(folder)),
         ];
-        let fill =
-            |text: &String| values.iter().fold(text.clone(), |text, (place, value)| text.replace(place, value)).into();
+        let fill = |text: &String| fill(text, &values).into();
         let own =
             [("DETCD_ENDPOINTS", endpoints), ("DETCD_NAME", &name)].map(|(name, value)| (name.into(), value.into()));
         let env =
@@ -162,7 +169,7 @@ impl ProgramOptions {
     /// # Errors
     /// Fails if the program does not exist.
     pub fn program(&self, folder: &Path) -> Result<PathBuf, String> {
-        let name = &self.command[0];
+        let name = &self.command[0].replace("{folder}", &absolute(folder));
         let is_program =
             |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
         let found = if name.contains('/') {
@@ -178,13 +185,18 @@ impl ProgramOptions {
         path::absolute(&found).map_err(|error| format!("{}: {error}", found.display()))
     }
 
+    /// Finds the files of the machine with this number.
+    ///
     /// # Errors
     /// Fails if a file does not exist, or if its copy would replace the copy of another file.
-    pub fn files(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
+    pub fn files(&self, number: u64, folder: &Path) -> Result<Vec<PathBuf>, String> {
+        let values =
+            [("{name}", &*self.instance(number)), ("{number}", &number.to_string()), ("{folder}", &absolute(folder))];
+        let names: Vec<_> = self.files.iter().map(|name| fill(name, &values)).collect();
         let find = |name: &String| {
             let path = folder.join(name);
             let is_namesake = |other: &&String| *other != name && folder.join(other).file_name() == path.file_name();
-            if let Some(other) = self.files.iter().find(is_namesake) {
+            if let Some(other) = names.iter().find(is_namesake) {
                 return Err(format!(
                     "the files {name} and {other} would have the same name in /machine; list their folders instead"
                 ));
@@ -193,8 +205,19 @@ impl ProgramOptions {
                 .map(|_| path.clone())
                 .map_err(|error| format!("the file {}: {error}", tidy(&path).display()))
         };
-        self.files.iter().map(find).collect()
+        names.iter().map(find).collect()
     }
+}
+
+/// Replaces each placeholder with its value.
+fn fill(text: &str, values: &[(&str, &str)]) -> String {
+    values.iter().fold(text.to_owned(), |text, (place, value)| text.replace(place, value))
+}
+
+/// Returns the canonical path of a folder, so that a run does not depend on how the scenario's path was spelled.
+fn absolute(folder: &Path) -> String {
+    let path = folder.canonicalize().or_else(|_| path::absolute(folder));
+    path.as_deref().unwrap_or(folder).display().to_string()
 }
 
 /// Removes `.` components from the middle of a path.

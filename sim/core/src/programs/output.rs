@@ -100,7 +100,7 @@ impl Reader {
                 self.checks.find(Kind::Fenced, name).write(if writer.is_empty() { program } else { writer }, token);
             }
             Meaning::Apply(name) => self.checks.find(Kind::Applied, name).apply(program, value),
-            Meaning::Fail => self.log.fail(program, format!("{program} says: {value}")),
+            Meaning::Fail => self.log.blame("check", program, format!("{program} says: {value}")),
             Meaning::Note => self.log.note(program, value),
             Meaning::Expected => {}
         }
@@ -120,7 +120,7 @@ impl Reader {
                     Some(program) => format!("{program} has printed no line that matches '{}'", pattern.regex),
                     None => format!("no program has printed a line that matches '{}'", pattern.regex),
                 };
-                self.log.fail(who.unwrap_or("check"), why);
+                self.log.blame("check", who.unwrap_or("check"), why);
             }
         }
     }

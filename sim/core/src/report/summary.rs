@@ -143,6 +143,12 @@ impl Summary {
         self.failures.iter().find(|failed| failed.failure == *failure)
     }
 
+    /// If the run has a violation and a second run was different, returns the text that says how.
+    pub fn difference(&self) -> Option<&String> {
+        let differs = self.checkers.iter().any(|row| row.name == REPETITION && row.result == RunResult::Undecided);
+        self.why.last().filter(|_| differs && self.result == RunResult::Violated)
+    }
+
     /// Whether the run ended with a report.
     pub fn is_complete(&self) -> bool {
         !self.hash.is_empty()
@@ -225,7 +231,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
             let why = stats.next().map_or(String::new(), |stats| why_idle(stats, &run.history));
             missing.push(format!(
                 "no fault of {name} took effect{why}. {}, or leave it out of expect.must_take_effect",
-                to_take_effect(run, name)
+                to_take_effect(scenario, run, name)
             ));
         }
     }
@@ -302,12 +308,15 @@ fn to_give_work(checker: &str) -> &'static str {
 }
 
 /// Advice on how to change a scenario so that a fault of this entry takes effect.
-fn to_take_effect(run: &Run, name: &str) -> &'static str {
+fn to_take_effect(scenario: &Scenario, run: &Run, name: &str) -> &'static str {
     let obstacles = || run.faults.iter().filter(|stats| stats.name == name).flat_map(|stats| stats.obstacles.keys());
     match obstacles().next().map(String::as_str) {
         Some(why) if why.contains("quorum") => "Add nodes, set keep_quorum = false",
         Some(why) if why.contains("waits for") => "Change its `when`, add a fault that causes the event",
         Some(_) => "Change its `on` or its time",
+        None if scenario.faults.iter().any(|entry| entry.name == name && entry.fault.process().is_some()) => {
+            "Let `process` match the command line of a process that runs at that time"
+        }
         None => "Let it last longer (duration_ms)",
     }
 }
@@ -369,7 +378,7 @@ mod tests {
             ops: Ops { acknowledged: 1, ..Ops::default() },
             coverage: Coverage::default(),
             abort: None,
-            guest_calls: Vec::new(),
+            guest_calls: Default::default(),
         };
         assert!(missing(&scenario, &run(vec![])).is_empty());
         assert!(missing(&scenario, &run(vec![stats(0), stats(1)])).is_empty());

@@ -5,7 +5,10 @@ use std::fmt;
 use detcd_history::{Event, ProgramEvent, Stamped, failure::Failure};
 use detcd_oracle::checkers::{Verdict, Violation};
 
-use crate::{engine::runner::Run, monitor::watchdog::Abort};
+use crate::{
+    engine::runner::Run,
+    monitor::watchdog::{Abort, STALL},
+};
 
 #[derive(Clone, Copy)]
 pub struct Symptom<'a> {
@@ -24,8 +27,8 @@ pub enum What<'a> {
 /// Returns the symptoms of a run, in the order of time. Among symptoms of the same event, the most convincing comes
 /// first.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
-    let abort =
-        run.abort.iter().map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
+    let abort = run.abort.iter().filter(|abort| abort.kind != STALL);
+    let abort = abort.map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
     let violations = run.checkers.iter().filter_map(|(name, verdict)| match verdict {
         Verdict::Violated(violation) => {
             let event = violation.event.and_then(|event| run.history.get(event as usize));
@@ -151,7 +154,7 @@ mod tests {
             ops: Ops::default(),
             coverage: Coverage::default(),
             abort: Some(Abort { kind: "exit", text: "the process of n2 ended by itself: no log".into() }),
-            guest_calls: Vec::new(),
+            guest_calls: Default::default(),
         };
         let symptoms = symptoms(&run);
         let names: Vec<_> = symptoms.iter().map(Symptom::name).collect();

@@ -141,8 +141,12 @@ fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run, is_brief
         }
         RunResult::Holds => return writeln!(out, "verdict   holds: no checker found a violation"),
         RunResult::Undecided => {
-            writeln!(out, "verdict   UNDECIDED: everything that was checked holds, but this run proves too little")?;
-            summary.why.iter().try_for_each(|why| writeln!(out, "          {why}"))?;
+            let reason = match run.undecided(PROGRAMS) {
+                Some(_) => "the simulator cannot judge the programs",
+                None => "everything that was checked holds, but this run proves too little",
+            };
+            writeln!(out, "verdict   UNDECIDED: {reason}")?;
+            summary.why.iter().flat_map(|why| why.lines()).try_for_each(|line| writeln!(out, "          {line}"))?;
             if !plan.scenario.programs.is_empty() {
                 out.push_str(&evidence::last_of_programs(run));
             }

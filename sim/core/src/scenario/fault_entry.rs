@@ -109,6 +109,9 @@ impl FaultEntry {
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         match program {
             Some(_) => check_hits_programs(fields, &*fault),
+            None if fault.process().is_some() => {
+                fields.wrong("process", "a member is a single process; remove this field, or name a program in `on`");
+            }
             None => check_cut(fields, &*fault, target, cluster.nodes),
         }
         if keep_quorum && program.is_none() && !leaves_quorum(&*fault, target, cluster.nodes) {

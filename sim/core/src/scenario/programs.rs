@@ -79,7 +79,8 @@ impl ProgramList {
             )
         });
         for program in &self.all {
-            let found = program.program(self.folder()).and(program.files(self.folder()));
+            let files = (1..=program.count).try_for_each(|number| program.files(number, self.folder()).map(drop));
+            let found = program.program(self.folder()).and(files);
             found.map_err(|why| format!("{} does not start: {why}{advice}", program.name))?;
         }
         let Some(first) = self.all.first() else { return Ok(()) };

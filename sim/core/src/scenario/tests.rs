@@ -267,7 +267,7 @@ fn mistakes_of_a_fault() {
     x.toml:2: faults.every_ms: missing; say when the fault is injected, with every_ms, at_ms or when
 
     kind = 'kill', every_ms = 5_000, duration_ms = 1_000, torn = true
-    x.toml:2: faults.torn: unknown field; one of kind, name, on, duration_ms, keep_quorum, every_ms, from_ms, until_ms, at_ms, when, by, times
+    x.toml:2: faults.torn: unknown field; one of kind, name, on, duration_ms, process, keep_quorum, every_ms, from_ms, until_ms, at_ms, when, by, times
 
     kind = 'kill', every_ms = 5_000, duration = 1_000
     x.toml:2: faults.duration: unknown field; did you mean duration_ms?

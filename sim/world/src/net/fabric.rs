@@ -119,6 +119,12 @@ impl Fabric {
         arrival
     }
 
+    /// The arrival time of a datagram that is sent now. `None` if it is lost.
+    pub fn datagram_arrival(&mut self, link: LinkId, len: usize) -> Option<Duration> {
+        let default = self.default_params(link);
+        (!self.drops_segment(link)).then(|| self.links[link].transmit(self.now, len, default, &mut self.stats))
+    }
+
     pub fn latency(&mut self, link: LinkId) -> Duration {
         let default = self.default_params(link);
         self.links[link].latency(default)

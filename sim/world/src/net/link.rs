@@ -27,7 +27,7 @@ pub struct LinkStats {
     pub delayed: u64,
     /// Segments that were lost because of faults, without those that `loss_ppm` explains.
     pub lost: u64,
-    /// Bytes, acknowledgements and connects that a cut has delayed.
+    /// Bytes, acknowledgements and connects that a cut has delayed, and datagrams that it has dropped.
     pub held_back: u64,
     /// The number of flipped bits.
     pub corrupted: u64,
@@ -133,6 +133,19 @@ impl Link {
         net: &NetParams,
         stats: &mut NetStats,
     ) -> Duration {
+        let mut at = self.transmit(now, len, default, stats);
+        for pause in net.retransmission.pauses().take(LOSSES_MAX) {
+            if !self.loses(default) {
+                break;
+            }
+            stats.segments_lost += 1;
+            at += pause;
+        }
+        at
+    }
+
+    /// The arrival time of a packet that is sent now and is not lost.
+    pub fn transmit(&mut self, now: Duration, len: usize, default: LinkParams, stats: &mut NetStats) -> Duration {
         let params = self.params.unwrap_or(default);
         let mut at = now;
         if params.bytes_per_us > 0 {
@@ -144,13 +157,6 @@ impl Link {
         let delayed = u64::from(self.extra_latency > Duration::ZERO);
         stats.segments_delayed += delayed;
         self.stats.delayed += delayed;
-        for pause in net.retransmission.pauses().take(LOSSES_MAX) {
-            if !self.loses(default) {
-                break;
-            }
-            stats.segments_lost += 1;
-            at += pause;
-        }
         at
     }
 }

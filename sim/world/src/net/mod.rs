@@ -19,12 +19,15 @@
 //! - A writer blocks when the window is full. Bytes in flight and unread bytes both count.
 //! - An end that is closed or dead responds to bytes with a reset, if its machine runs and the link back is not cut.
 //!
+//! The same links carry the [`Datagram`]s of UDP, which are never sent again.
+//!
 //! Invariants:
 //! - Bytes arrive once and in order, or the stream fails.
 //! - A task that waits is woken when its operation can continue, even if faults begin or end in the meantime.
 //! - The observer is called with no lock held, so it may call the network.
 mod backoff;
 mod conn;
+mod datagrams;
 mod fabric;
 #[cfg(test)]
 mod faults_tests;
@@ -33,6 +36,8 @@ mod pipe;
 mod process;
 #[cfg(test)]
 mod retransmission_tests;
+#[cfg(test)]
+mod socket_tests;
 mod state;
 mod stream;
 #[cfg(test)]
@@ -48,6 +53,7 @@ use parking_lot::Mutex;
 
 pub use self::{
     backoff::Backoff,
+    datagrams::Datagram,
     link::{LinkParams, LinkStats},
     process::{ProcessNet, SimListener},
     stream::SimStream,

@@ -48,6 +48,8 @@ pub struct Pipe {
     pub unanswered: Option<Unanswered>,
     /// The writer's keepalive settings, if they differ from the network's default.
     pub probe: Option<Backoff>,
+    /// The writer's `TCP_USER_TIMEOUT`, which replaces the limits on the number of retransmissions and probes.
+    pub user_timeout: Option<Duration>,
 }
 
 impl Pipe {
@@ -65,12 +67,34 @@ impl Pipe {
             is_shut_down: false,
             unanswered: None,
             probe: None,
+            user_timeout: None,
         }
     }
 
     /// The backoff with which the writer retransmits a probe, or bytes.
     pub fn backoff(&self, is_probe: bool, params: &NetParams) -> Backoff {
-        if is_probe { self.probe.unwrap_or(params.probe) } else { params.retransmission }
+        let backoff = if is_probe { self.probe.unwrap_or(params.probe) } else { params.retransmission };
+        if self.user_timeout.is_some() { Backoff { retries: u32::MAX - 1, ..backoff } } else { backoff }
+    }
+
+    /// The time without an answer after which the writer gives up.
+    pub fn timeout(&self, is_probe: bool, params: &NetParams) -> Duration {
+        let backoff = self.backoff(is_probe, params);
+        match self.user_timeout {
+            None => backoff.total(),
+            // Linux's `tcp_keepalive_timer` gives up only when a probe is due and an earlier one is unanswered.
+            Some(timeout) if is_probe => {
+                let earliest = timeout.max(backoff.first + Duration::from_nanos(1));
+                backoff.next(Duration::ZERO, earliest).unwrap_or(earliest)
+            }
+            Some(timeout) => timeout,
+        }
+    }
+
+    /// The time of the next retransmission. `None` if the writer gives up before it.
+    pub fn next_retransmission(&self, waiting: Unanswered, fabric: &Fabric) -> Option<Duration> {
+        let next = self.backoff(waiting.is_probe, &fabric.params).next(waiting.since, fabric.now)?;
+        (next < waiting.since + self.timeout(waiting.is_probe, &fabric.params)).then_some(next)
     }
 
     pub fn next_arrival(&mut self, len: usize, fabric: &mut Fabric) -> Duration {

@@ -16,6 +16,7 @@ use detcd_node::{
 use super::{
     NetEvent, Shared,
     conn::process_dead,
+    datagrams::Datagram,
     fabric::LinkId,
     state::{ACCEPTED, Answer, State},
     stream::SimStream,
@@ -62,14 +63,32 @@ impl ProcessNet {
             .with(|state| if state.fabric.is_alive(self.ip, self.epoch) { Ok(f(state)) } else { Err(process_dead()) })
     }
 
-    pub fn ip(&self) -> IpAddr {
-        self.ip
+    /// From now on, keeps the machine's datagrams for this process. Until then the machine refuses them.
+    pub fn accept_datagrams(&self) {
+        let _ = self.if_alive(|state| state.datagrams.open(self.ip)); // A dead process has nothing to receive.
+    }
+
+    /// # Errors
+    /// Fails if this process is dead.
+    pub fn send_datagram(&self, datagram: Datagram) -> io::Result<()> {
+        self.if_alive(|state| state.datagrams.send(self.ip, datagram, &mut state.fabric, &self.shared))
+    }
+
+    pub fn poll_datagram(&self, cx: &Context<'_>) -> Poll<Datagram> {
+        self.if_alive(|state| state.datagrams.poll_receive(self.ip, cx.waker())).unwrap_or(Poll::Pending)
     }
 
     pub fn listen_on(&self, port: u16) -> io::Result<SimListener> {
         let address = (self.ip, port);
         let listener = self.shared.with(|state| state.listen(address, self.epoch))?;
         Ok(SimListener { shared: self.shared.clone(), address, listener })
+    }
+
+    /// Like [`ProcessNet::connect_to`], from a port that the other end gets to see.
+    pub async fn connect_from(&self, port: u16, address: (IpAddr, u16)) -> io::Result<SimStream> {
+        let stream = self.connect_to(address).await?;
+        self.shared.with(|state| state.conn(stream.conn).0.source_port = Some(port));
+        Ok(stream)
     }
 
     pub async fn connect_to(&self, address: (IpAddr, u16)) -> io::Result<SimStream> {

@@ -10,6 +10,7 @@ use std::{
 use super::{
     NetEvent,
     conn::{Conn, EndState, Side, process_dead},
+    datagrams::Datagrams,
     fabric::{Fabric, LinkId},
 };
 use crate::executor::NEVER;
@@ -30,6 +31,7 @@ struct Port {
 
 pub struct State {
     pub fabric: Fabric,
+    pub datagrams: Datagrams,
     conns: Vec<Option<Conn>>,
     free: Vec<ConnIndex>,
     ports: BTreeMap<(IpAddr, u16), Port>,
@@ -39,7 +41,15 @@ pub struct State {
 
 impl State {
     pub fn new(fabric: Fabric) -> State {
-        State { fabric, conns: Vec::new(), free: Vec::new(), ports: BTreeMap::new(), last_conn: 0, last_listener: 0 }
+        State {
+            fabric,
+            datagrams: Datagrams::default(),
+            conns: Vec::new(),
+            free: Vec::new(),
+            ports: BTreeMap::new(),
+            last_conn: 0,
+            last_listener: 0,
+        }
     }
 
     pub fn conn(&mut self, conn: ConnIndex) -> (&mut Conn, &mut Fabric) {
@@ -82,6 +92,7 @@ impl State {
         machine.epoch += 1;
         machine.powered = powered;
         let ended = machine.epoch - 1;
+        self.datagrams.close(ip);
         for address in Vec::from_iter(self.ports.range((ip, 0)..=(ip, u16::MAX)).map(|(address, _)| *address)) {
             self.unlisten(address);
         }

@@ -5,6 +5,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -23,9 +24,42 @@ impl SimStream {
         self.shared.with(|state| state.conn(self.conn).0.host(1 - self.side))
     }
 
-    /// The connection's number in the network, counted from 1.
-    pub fn number(&self) -> u64 {
-        self.shared.with(|state| state.conn(self.conn).0.number)
+    /// The port of the end that connected. If that end has chosen none, it has one from Linux's default ephemeral range
+    /// (`ip_local_port_range` in `ip(7)`).
+    pub fn source_port(&self) -> u16 {
+        self.shared.with(|state| {
+            let (conn, _) = state.conn(self.conn);
+            conn.source_port.unwrap_or(32_768 + (conn.number % 28_000) as u16)
+        })
+    }
+
+    /// Is ready if a write would not have to wait.
+    pub fn poll_writable(&self, cx: &Context<'_>) -> Poll<()> {
+        self.shared.with(|state| {
+            let (conn, fabric) = state.conn(self.conn);
+            conn.poll_writable(self.side, cx.waker(), fabric)
+        })
+    }
+
+    /// Is ready once this end was reset or has timed out, even if the other end has shut down before.
+    pub fn poll_failure(&self, cx: &Context<'_>) -> Poll<io::Error> {
+        self.shared.with(|state| {
+            let (conn, fabric) = state.conn(self.conn);
+            conn.poll_failure(self.side, cx.waker(), fabric)
+        })
+    }
+
+    /// Chooses whether closing this end resets the connection, even if no bytes are unread.
+    pub fn set_resets_at_close(&self, resets: bool) {
+        self.shared.with(|state| state.conn(self.conn).0.set_resets_at_close(self.side, resets));
+    }
+
+    /// Sets how long this end waits for an acknowledgement (`TCP_USER_TIMEOUT` in `tcp(7)`).
+    pub fn set_user_timeout(&self, timeout: Option<Duration>) {
+        self.shared.with(|state| {
+            let (conn, fabric) = state.conn(self.conn);
+            conn.set_user_timeout(self.side, timeout, fabric);
+        });
     }
 
     /// From now on, if the process at either end dies and its machine stays on, the other end is told, as on Linux.

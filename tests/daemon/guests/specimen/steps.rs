@@ -1,9 +1,9 @@
 //! The steps that the command-line arguments can ask for.
+mod network;
+
 use std::{
-    env, fs,
-    io::{self, Read, Write},
-    net::{TcpListener, TcpStream},
-    os::fd::AsRawFd,
+    env, fs, io, mem,
+    net::TcpStream,
     process, ptr, thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -17,11 +17,19 @@ pub fn take_all() -> io::Result<()> {
             "print" => println!("{rest}"),
             "sleep" => thread::sleep(Duration::from_millis(rest.parse().unwrap())),
             "clock" => println!("wall {}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()),
-            "count" => count(if rest.is_empty() { "starts" } else { rest })?,
-            "listen" => listen()?,
-            "echo" => echo(rest)?,
+            "count" => count("starts")?,
+            "read" => drop(fs::read(rest)),
+            "listen" => network::listen()?,
+            "accept" => network::accept(rest)?,
+            "echo" => network::echo(rest)?,
             "knock" => drop(TcpStream::connect(rest)),
-            "hold" => hold(rest)?,
+            "hold" => network::hold(rest)?,
+            "write" => network::write(rest)?,
+            "listen-udp" => network::listen_udp()?,
+            "ping" => network::ping(rest)?,
+            "await-wall" => await_wall(rest),
+            #[cfg(target_arch = "x86_64")]
+            "rdrand" => rdrand(),
             // SAFETY: the handler only aborts.
             "abort-at-term" => {
                 _ = unsafe { libc::signal(libc::SIGTERM, libc::abort as unsafe extern "C" fn() -> ! as usize) }
@@ -33,10 +41,10 @@ pub fn take_all() -> io::Result<()> {
             "spin" => loop {
                 std::hint::spin_loop();
             },
-            // SAFETY: these calls touch no memory except the signal set.
+            // SAFETY: these calls touch no memory.
             "fork" => _ = unsafe { libc::fork() },
-            "alarm" => _ = unsafe { libc::alarm(1) },
-            "signalfd" => _ = unsafe { libc::signalfd(-1, &kernel::set_of(libc::SIGTERM), 0) },
+            "die-at-sigpipe" => _ = unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) },
+            "unknown-call" => _ = unsafe { libc::syscall(libc::SYS_mq_getsetattr, -1_i64, 0_i64, 0_i64) },
             "kernel" => kernel::ask()?,
             "chance" => chance::show()?,
             _ => panic!("there is no step {step:?}"),
@@ -52,53 +60,49 @@ fn count(file: &str) -> io::Result<()> {
     fs::write(file, vec![b'.'; start])
 }
 
-/// Runs an echo server.
-fn listen() -> io::Result<()> {
-    let listener = TcpListener::bind("0.0.0.0:7000")?;
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            thread::spawn(move || io::copy(&mut &stream, &mut &stream));
-        }
-    });
-    Ok(())
-}
-
-fn echo(address: &str) -> io::Result<()> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.write_all(b"x")?;
-    stream.read_exact(&mut [0])?;
-    println!("echoed");
-    Ok(())
-}
-
-/// Takes `ADDRESS [SECONDS]`, keeps an idle connection to that address, and prints how it ends. If SECONDS is given,
-/// TCP keepalive probes begin after that time.
-fn hold(arguments: &str) -> io::Result<()> {
-    let (address, idle_s) =
-        arguments.split_once(' ').map_or((arguments, None), |(address, idle)| (address, idle.parse().ok()));
-    let mut stream = TcpStream::connect(address)?;
-    if let Some(idle_s) = idle_s {
-        for (level, name, value) in
-            [(libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1), (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, idle_s)]
-        {
-            // SAFETY: the value has this size.
-            unsafe { libc::setsockopt(stream.as_raw_fd(), level, name, ptr::from_ref::<i32>(&value).cast(), 4) };
+/// Waits until the wall clock has advanced by this many seconds, with `sleep`, a `condition` variable or a `timerfd`.
+fn await_wall(arguments: &str) {
+    let (way, seconds) = arguments.split_once(' ').unwrap();
+    let zero = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    let mut deadline = zero;
+    // SAFETY: the pointers are valid, and the mutex and the condition variable do not move.
+    unsafe {
+        libc::clock_gettime(libc::CLOCK_REALTIME, &mut deadline);
+        deadline.tv_sec += seconds.parse::<libc::time_t>().unwrap();
+        match way {
+            "sleep" => _ = libc::clock_nanosleep(libc::CLOCK_REALTIME, libc::TIMER_ABSTIME, &deadline, ptr::null_mut()),
+            "condition" => {
+                let mut mutex = libc::PTHREAD_MUTEX_INITIALIZER;
+                let mut condition = libc::PTHREAD_COND_INITIALIZER;
+                libc::pthread_mutex_lock(&mut mutex);
+                while libc::pthread_cond_timedwait(&mut condition, &mut mutex, &deadline) == 0 {}
+            }
+            "timerfd" => {
+                let timer = libc::timerfd_create(libc::CLOCK_REALTIME, 0);
+                let once = libc::itimerspec { it_interval: zero, it_value: deadline };
+                libc::timerfd_settime(timer, libc::TFD_TIMER_ABSTIME, &once, ptr::null_mut());
+                libc::read(timer, [0_u8; 8].as_mut_ptr().cast(), 8);
+            }
+            _ => panic!("there is no way {way:?}"),
         }
     }
-    // Send the HTTP/2 preface, because a member closes a connection that never starts HTTP/2.
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")?;
-    println!("connected");
-    match io::copy(&mut stream, &mut io::sink()) {
-        Ok(_) => println!("closed"),
-        Err(error) => println!("{:?}", error.kind()),
-    }
-    Ok(())
+    println!("awake");
+}
+
+/// Prints a random number of the CPU, which no seed decides.
+#[cfg(target_arch = "x86_64")]
+fn rdrand() {
+    let number: u64;
+    // SAFETY: the instruction changes only this register and the flags.
+    unsafe { std::arch::asm!("rdrand {}", out(reg) number) };
+    println!("drawn {number}");
 }
 
 fn await_term() {
-    let set = kernel::set_of(libc::SIGTERM);
     // SAFETY: the pointers are valid.
     unsafe {
+        let mut set = mem::zeroed();
+        libc::sigaddset(&raw mut set, libc::SIGTERM);
         libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, ptr::null_mut());
         libc::sigwait(&raw const set, &mut 0);
     }

@@ -7,10 +7,11 @@
 //! - into the view of the cluster ([`cluster_view`]), from which fault injection chooses its targets,
 //! - to the triggers ([`triggers`]) that start a fault at a chosen event.
 pub mod cluster_view;
+pub mod guest_calls;
 mod run_hash;
 mod triggers;
 
-use std::{fmt, fmt::Debug, fs::File, hash::Hash, sync::Arc, time::Duration};
+use std::{fmt::Debug, fs::File, hash::Hash, io, sync::Arc, time::Duration};
 
 use detcd_core::event::NodeEvent;
 use detcd_guest::SystemCall;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 
 use self::{
     cluster_view::{ClusterView, Members},
+    guest_calls::{GuestCall, GuestCalls},
     run_hash::RunHash,
     triggers::Triggers,
 };
@@ -64,21 +66,7 @@ pub struct Record {
     pub history: Vec<Stamped>,
     pub checkers: Checkers,
     /// The system calls of guests, which are too many for the history. They show where a second run begins to differ.
-    pub guest_calls: Vec<GuestCall>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuestCall {
-    pub at: Nanos,
-    pub guest: Text,
-    pub call: SystemCall,
-}
-
-impl fmt::Display for GuestCall {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let GuestCall { at, guest, call: SystemCall { thread, name, result, digest } } = self;
-        write!(f, "at {at} thread {thread} of {guest} calls {name}, with the result {result} and data {digest:016x}")
-    }
+    pub guest_calls: GuestCalls,
 }
 
 impl Recorder {
@@ -104,7 +92,7 @@ impl Recorder {
             postponed: Vec::new(),
             history: history.unwrap_or_default(),
             checkers,
-            guest_calls: Vec::new(),
+            guest_calls: GuestCalls::default(),
         })))
     }
 
@@ -130,11 +118,18 @@ impl Recorder {
     /// Records that a system call has returned in the guest with this number and name.
     pub fn system_call(&self, number: u64, guest: &Text, call: SystemCall) {
         let mut record = self.0.lock();
-        record.add("system_call", number, &call);
         if !record.closed {
-            let at = record.now();
-            record.guest_calls.push(GuestCall { at, guest: guest.clone(), call });
+            let returned = GuestCall { at: record.now(), guest: guest.clone(), call };
+            record.hash.add_as(returned.at, "system_call", number, &returned.call, &returned);
+            record.guest_calls.add(returned);
         }
+    }
+
+    /// Records that a system call of this guest fails only because the simulator lacks something.
+    pub fn refused_call(&self, guest: &Text, call: &SystemCall) {
+        let mut record = self.0.lock();
+        let at = record.now();
+        record.guest_calls.refuse(GuestCall { at, guest: guest.clone(), call: call.clone() });
     }
 
     /// See [`ClusterView::leader`].
@@ -193,11 +188,16 @@ impl Recorder {
 
     /// Writes out the trace.
     pub fn flush(&self) {
-        self.0.lock().hash.flush_trace();
+        self.0.lock().flush().expect("the trace file can be written");
     }
 }
 
 impl Record {
+    /// Writes out the trace.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.hash.flush_trace()
+    }
+
     /// The run's hash so far, and the number of events in it.
     pub fn hash(&self) -> (u64, u64) {
         self.hash.value()

@@ -7,10 +7,10 @@
 //! Hashes of different versions of the simulator cannot be compared. Only the length and the first letter of an event's
 //! kind are hashed.
 use std::{
-    fmt::{Debug, Write as _},
+    fmt::{Debug, Display},
     fs::File,
     hash::{Hash, Hasher},
-    io::{BufWriter, Write as _},
+    io::{self, BufWriter, Write as _},
 };
 
 use detcd_history::Nanos;
@@ -29,7 +29,7 @@ pub struct RunHash {
 
 impl RunHash {
     pub fn new(trace: Option<File>) -> RunHash {
-        let hash = RollingHash(0xcbf2_9ce4_8422_2325);
+        let hash = RollingHash::default();
         RunHash { hash, events: 0, next_draw: DRAW_EVENTS, trace: trace.map(BufWriter::new) }
     }
 
@@ -39,13 +39,16 @@ impl RunHash {
     }
 
     pub fn add<T: Hash + Debug + ?Sized>(&mut self, now: Nanos, kind: &'static str, number: u64, what: &T) {
+        self.add_as(now, kind, number, what, &format_args!("{now} {kind} {number} {what:?}"));
+    }
+
+    /// Like [`RunHash::add`], with this line for the trace.
+    pub fn add_as<T: Hash + ?Sized>(&mut self, now: Nanos, kind: &str, number: u64, what: &T, line: &dyn Display) {
         self.events += 1;
         self.hash.write_u64(now.0);
         self.hash.write_u64(kind.len() as u64 ^ (kind.as_bytes()[0] as u64) << 8 ^ number << 16);
         what.hash(&mut self.hash);
         if let Some(trace) = &mut self.trace {
-            let mut line = String::new();
-            let _ = write!(line, "{now} {kind} {number} {what:?}"); // Writing to a `String` cannot fail.
             writeln!(trace, "{line}").expect("the trace file can be written");
         }
         if self.events == self.next_draw {
@@ -55,15 +58,19 @@ impl RunHash {
         }
     }
 
-    pub fn flush_trace(&mut self) {
-        if let Some(trace) = &mut self.trace {
-            trace.flush().expect("the trace file can be written");
-        }
+    pub fn flush_trace(&mut self) -> io::Result<()> {
+        self.trace.as_mut().map_or(Ok(()), BufWriter::flush)
     }
 }
 
 /// A fast and stable hash: one multiplication for each 8 bytes.
-struct RollingHash(u64);
+pub struct RollingHash(u64);
+
+impl Default for RollingHash {
+    fn default() -> RollingHash {
+        RollingHash(0xcbf2_9ce4_8422_2325)
+    }
+}
 
 impl Hasher for RollingHash {
     fn finish(&self) -> u64 {

@@ -1,7 +1,11 @@
-//! A machine that runs a guest. It starts one process after another, as faults and the program's own exits require.
+//! A machine that runs a guest. It starts the program again and again, as faults and the program's own exits require.
+//! "The process" here is the program's first process, with which all its others end.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+mod processes;
+
 use std::{
+    collections::BTreeMap,
     future::poll_fn,
     net::{IpAddr, Ipv4Addr},
     pin::pin,
@@ -10,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use detcd_guest::{Command, Control, Error, Exit, Mounts, Output};
+use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
 use detcd_history::{ProgramEvent, Text};
 use detcd_world::{
     clock::SimClock,
@@ -20,9 +24,10 @@ use detcd_world::{
 };
 use parking_lot::Mutex;
 
+pub use self::processes::GuestProcess;
 use super::{
     capture::Calls,
-    host::{Host, loopback_address},
+    host::{Host, Hosts},
     log::Log,
     options::{OnExit, ProgramOptions},
     output::{Reader, is_panic},
@@ -44,14 +49,16 @@ pub struct Setup {
     pub number: u64,
     pub address: Ipv4Addr,
     pub options: ProgramOptions,
-    /// The command and the mounts with which the guest starts, or the reason why it cannot start.
-    pub launch: Result<(Command, Mounts), String>,
+    pub hosts: Hosts,
     pub clock: SimClock,
     pub seed: Seed,
     pub net: SimNet,
     pub log: Log,
     pub reader: Arc<Reader>,
 }
+
+/// The command and the disk with which a guest starts, or the reason why it cannot start.
+type Launch = Result<(Command, Disk), String>;
 
 struct Shared {
     setup: Setup,
@@ -63,6 +70,8 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
+    /// `None` once the run is over, so that the memory of the disk is freed even if a handle remains.
+    launch: Option<Launch>,
     running: Option<Running>,
     /// The number of processes that have been started.
     starts: u64,
@@ -76,6 +85,8 @@ struct Running {
     process: Process,
     control: Control,
     pauses: u32,
+    /// The number of faults that pause each single process, by its id.
+    process_pauses: BTreeMap<i32, u32>,
     /// Whether the process was sent SIGTERM. It may then die from that signal, or exit with any code.
     is_stopping: bool,
     /// The last lines that the process printed, or the first lines of its panic.
@@ -89,10 +100,11 @@ pub struct Pause(u64);
 
 impl Guest {
     /// Creates a machine that is switched on, but whose process does not run yet.
-    pub(super) fn new(setup: Setup) -> Guest {
+    pub(super) fn new(setup: Setup, launch: Launch) -> Guest {
         setup.net.kill(setup.address.into());
         let calls = Calls::new(setup.log.clone(), &setup.name);
-        Guest(Arc::new(Shared { setup, calls, machine: Process::empty(), state: Mutex::default() }))
+        let state = Mutex::new(State { launch: Some(launch), ..State::default() });
+        Guest(Arc::new(Shared { setup, calls, machine: Process::empty(), state }))
     }
 
     pub fn name(&self) -> &str {
@@ -158,25 +170,33 @@ impl Guest {
     }
 
     fn start_unless_done(&self) {
-        let Setup { name, launch, log, .. } = &self.0.setup;
+        let Setup { name, log, .. } = &self.0.setup;
         let mut state = self.0.state.lock();
         if state.running.is_some() || state.holds > 0 || state.is_done {
             return;
         }
-        let (command, mounts) = match launch {
-            Ok(launch) => launch.clone(),
-            Err(why) => return log.give_up(format!("{name} does not start: {why}")),
+        let (command, disk) = match &state.launch {
+            None => return,
+            Some(Ok(launch)) => launch.clone(),
+            Some(Err(why)) => return log.give_up(format!("{name} does not start: {why}")),
         };
         state.starts += 1;
         let control = Control::default();
-        let process = Process::start(self.clone().run(command, mounts, control.clone(), state.starts));
-        state.running =
-            Some(Running { process, control, pauses: 0, is_stopping: false, lines: Vec::new(), has_panicked: false });
+        let process = Process::start(self.clone().run(command, disk, control.clone(), state.starts));
+        state.running = Some(Running {
+            process,
+            control,
+            pauses: 0,
+            process_pauses: BTreeMap::new(),
+            is_stopping: false,
+            lines: Vec::new(),
+            has_panicked: false,
+        });
         log.record(name, ProgramEvent::Started);
     }
 
-    async fn run(self, command: Command, mounts: Mounts, control: Control, start: u64) {
-        let Setup { name, number, address, clock, seed, net, log, .. } = &self.0.setup;
+    async fn run(self, command: Command, disk: Disk, control: Control, start: u64) {
+        let Setup { name, number, address, hosts, clock, seed, net, log, .. } = &self.0.setup;
         let guest = self.clone();
         let host = Host {
             name: name.clone(),
@@ -184,15 +204,16 @@ impl Guest {
             address: *address,
             clock: clock.clone(),
             net: net.sockets((*address).into()),
-            loopback: net.sockets(loopback_address(*number)),
+            hosts: hosts.clone(),
             calls: self.0.calls.clone(),
             recorder: log.recorder().clone(),
             print: Box::new(move |output, line| guest.printed(output, line)),
         };
+        host.net.accept_datagrams();
         let ending = {
             watchdog::add_guest(name, control.clone());
             let mut running =
-                pin!(detcd_guest::run(&command, mounts, Rc::new(host), control, seed.child("start", start).0));
+                pin!(detcd_guest::run(&command, disk, Rc::new(host), control, seed.child("start", start).0));
             poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
         };
         self.ended(ending);
@@ -228,7 +249,7 @@ impl Guest {
 
     fn fail(&self, why: String, running: &Running) {
         let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
-        self.0.setup.log.fail_as("program", self.name(), why + &lines);
+        self.0.setup.log.blame("program", self.name(), why + &lines);
     }
 
     fn ended(&self, ending: Result<Exit, Error>) {
@@ -321,15 +342,16 @@ impl Guest {
             let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
             match &state.running {
                 Some(running) => self.fail(why, running),
-                None => self.0.setup.log.fail_as("program", self.name(), why),
+                None => self.0.setup.log.blame("program", self.name(), why),
             }
         }
     }
 
-    /// Ends the real process at once, and for good. Also works while the simulation unwinds.
+    /// Ends the real processes at once, and for good. Also works while the simulation unwinds.
     pub(super) fn abandon(&self) {
         let mut state = self.0.state.lock();
         state.is_done = true;
+        state.launch = None;
         if let Some(running) = state.running.take() {
             running.process.kill();
             running.control.abandon();

@@ -3,6 +3,8 @@
 //! Nothing here runs by itself. Each segment has its time of arrival, and each end may have a scheduled failure. Every
 //! operation first applies the failures that are due. A task that waits has a timer for the next such time, and a
 //! change of any of these times sets a new timer.
+mod socket;
+
 use std::{
     io,
     net::IpAddr,
@@ -14,6 +16,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::ReadBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::socket::Socket;
 use super::{
     Backoff, NetEvent,
     fabric::{Fabric, LinkId},
@@ -53,10 +56,13 @@ struct Endpoint {
     /// The time for which `reader` has a timer.
     timer_at: Option<Duration>,
     writer: Option<Waker>,
+    socket: Socket,
 }
 
 pub struct Conn {
     pub number: u64,
+    /// The port of the end that connected, if its process has chosen one.
+    pub source_port: Option<u16>,
     /// Whether the kernel closes an end when its process dies. Otherwise the other end is not told.
     pub closes_at_death: bool,
     ends: [Endpoint; 2],
@@ -77,9 +83,10 @@ impl Conn {
             reader: None,
             timer_at: None,
             writer: None,
+            socket: Socket::default(),
         };
         let pipes = [Pipe::new(there, back, fabric.now), Pipe::new(back, there, fabric.now)];
-        Conn { number, closes_at_death: false, ends: hosts.map(end), pipes }
+        Conn { number, source_port: None, closes_at_death: false, ends: hosts.map(end), pipes }
     }
 
     pub fn host(&self, side: Side) -> IpAddr {
@@ -211,10 +218,7 @@ impl Conn {
         }
         let room = fabric.params.window.saturating_sub(self.pipes[side].unread);
         if room == 0 && !data.is_empty() {
-            let failure = self.ends[side].scheduled_failure.map(|failure| failure.at);
-            let answer = self.pipes[side].unanswered.map(|unanswered| unanswered.until);
-            failure.into_iter().chain(answer).for_each(|at| fabric.time.wake_at(at, waker));
-            self.ends[side].writer = Some(waker.clone());
+            self.wait_for_room(side, waker, fabric);
             return Poll::Pending;
         }
         let data = &data[..data.len().min(room)];
@@ -259,6 +263,10 @@ impl Conn {
         self.apply_due_failures(fabric);
         if self.ends[side].state != EndState::Open {
             return;
+        }
+        if self.ends[side].socket.resets_at_close {
+            self.send_reset(side, fabric);
+            return self.end(side, EndState::Failed(io::ErrorKind::ConnectionAborted), fabric);
         }
         let unread = self.pipes[1 - side].queue.front().is_some_and(|first| first.arrives <= fabric.now && !first.fin);
         if !unread {
@@ -355,7 +363,7 @@ impl Conn {
         if is_planned || fabric.is_cut(pipe.link) || (gone && !fabric.is_powered(self.ends[1 - side].host)) {
             return;
         }
-        let Some(again) = pipe.backoff(waiting.is_probe, &fabric.params).next(waiting.since, fabric.now) else {
+        let Some(again) = pipe.next_retransmission(waiting, fabric) else {
             return; // The connection times out before the next retransmission.
         };
         let arrives = (again + fabric.latency(pipe.link)).max(pipe.last_arrival);
@@ -427,6 +435,7 @@ impl Conn {
         end.scheduled_failure = None;
         wake(&mut end.reader);
         wake(&mut end.writer);
+        wake(&mut end.socket.watcher);
         let pipe = &mut self.pipes[side];
         while pipe.queue.pop_back_if(|segment| segment.arrives == NEVER).is_some() {}
         pipe.unanswered = None;
@@ -507,7 +516,7 @@ impl Conn {
         let unanswered = Unanswered { until: NEVER, ..waiting.unwrap_or(begins) };
         self.pipes[side].unanswered = Some(unanswered);
         self.ends[side].scheduled_failure.take_if(|failure| failure.kind == io::ErrorKind::TimedOut);
-        let timeout = self.pipes[side].backoff(unanswered.is_probe, &fabric.params).total();
+        let timeout = self.pipes[side].timeout(unanswered.is_probe, &fabric.params);
         self.schedule_failure(side, unanswered.since + timeout, io::ErrorKind::TimedOut, fabric);
     }
 
@@ -539,6 +548,7 @@ impl Conn {
         // This failure can end the other side as well, so the readers of both sides must wake up when it happens.
         self.schedule_reader(side, fabric);
         self.schedule_reader(1 - side, fabric);
+        self.schedule_watchers(fabric);
     }
 
     /// Sets the waiting reader's timer to the next arrival or failure.

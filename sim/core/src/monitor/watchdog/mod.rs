@@ -1,5 +1,7 @@
 //! Runs a simulation in a thread of its own. The calling thread watches it, and gives up if simulated time stands
 //! still, or if the simulation needs too much memory. Several simulations may run in one process at the same time.
+mod standstill;
+
 use std::{
     backtrace::Backtrace,
     cell::RefCell,
@@ -24,10 +26,11 @@ use detcd_history::{NodeNumber, Text};
 use detcd_world::executor::Executor;
 use parking_lot::Mutex;
 
+use self::standstill::Standstill;
 use super::{memory, memory::MEMORY_BYTES_MAX};
 
-/// The real time for which simulated time may stand still before the run counts as hung.
-const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+/// The only [`Abort::kind`] that is no violation, and leaves the run undecided.
+pub const STALL: &str = "stall";
 /// The time between two checks of the simulation's thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Whether panics abort the process in this build. If so, the panicking thread is parked instead, so that there is
@@ -43,6 +46,8 @@ pub struct Ended {
     pub simulated: Duration,
     /// The reason why the simulation did not run to its end.
     pub abort: Option<Abort>,
+    /// Whether a guest was running at that moment.
+    pub is_in_guest: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +56,7 @@ pub struct Abort {
     /// - "check": a check of a program's test failed.
     /// - "program": a guest panicked, or exited in a way that is not allowed.
     /// - "hang": simulated time stood still.
+    /// - "stall": simulated time stood still in a guest, which may not be to blame.
     /// - "memory": the run needed too much memory.
     /// - "exit": a node's process ended by itself, and the scenario does not expect this.
     /// - "contract": in the fast world, a replica broke its contract with its driver.
@@ -61,7 +67,7 @@ pub struct Abort {
 
 impl Abort {
     pub fn is_thread_lost(&self) -> bool {
-        matches!(self.kind, "hang" | "memory") || (PANICS_ABORT && self.kind == "panic")
+        matches!(self.kind, "hang" | STALL | "memory") || (PANICS_ABORT && self.kind == "panic")
     }
 }
 
@@ -185,13 +191,14 @@ pub fn simulate<F: Future<Output = ()>>(
     };
     let thread = thread.expect("the system can start a thread");
     let abort = watch(&ended, &shown, progress);
+    let is_in_guest = shown.stepping_guest.lock().is_some();
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
         shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, but the process will end soon.
         shown.guests.lock().values().for_each(Control::abandon);
     } else {
         let _ = thread.join(); // The thread's result has already been received.
     }
-    Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort }
+    Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort, is_in_guest }
 }
 
 /// Installs a hook that keeps a simulation's panic for its report. Other panics go to the previous hook.
@@ -239,6 +246,15 @@ impl Shown {
         }
     }
 
+    /// Charges one interval without progress to the code that runs now. Returns the abort if that was too much.
+    fn stands_still(&self, standstill: &mut Standstill) -> Option<Abort> {
+        let Some(guest) = self.stepping_guest.lock().clone() else {
+            return standstill.add_simulator(CHECK_INTERVAL, &self.current_node());
+        };
+        let cpu_time = self.guests.lock().get(&guest).map(Control::cpu_time).unwrap_or_default();
+        standstill.add_guest(CHECK_INTERVAL, &guest, cpu_time)
+    }
+
     /// Returns a prefix such as `in n2: ` if the simulation is in the code of a node.
     fn current_node(&self) -> String {
         match self.stepping.load(Relaxed) {
@@ -279,7 +295,8 @@ fn is_own(file: &Path) -> bool {
 
 /// Waits until the simulation ends, hangs or needs too much memory.
 fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration)) -> Option<Abort> {
-    let (mut seen, mut still) = (0, Duration::ZERO);
+    let mut seen = 0;
+    let mut standstill = Standstill::default();
     loop {
         match ended.recv_timeout(CHECK_INTERVAL) {
             Err(mpsc::RecvTimeoutError::Timeout) => {}
@@ -296,19 +313,12 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
         }
         let now = shown.simulated_ns.load(Relaxed);
         progress(Duration::from_nanos(now));
-        still = if now == seen { still + CHECK_INTERVAL } else { Duration::ZERO };
-        seen = now;
         let node = shown.current_node();
-        if still >= HANG_TIMEOUT {
-            let seconds = HANG_TIMEOUT.as_secs();
-            let text = match &*shown.stepping_guest.lock() {
-                Some(guest) => format!(
-                    "{guest} has finished no system call for {seconds} seconds. It loops for ever, waits for a real file, or spins \
-                     for another thread, which runs only after a call; let such a loop sleep or yield"
-                ),
-                None => format!("{node}simulated time stood still for {seconds} seconds"),
-            };
-            return Some(Abort { kind: "hang", text });
+        if now != seen {
+            seen = now;
+            standstill = Standstill::default();
+        } else if let Some(abort) = shown.stands_still(&mut standstill) {
+            return Some(abort);
         }
         let runs = SIMULATIONS.load(Relaxed).max(1);
         if used_memory() > runs * MEMORY_BYTES_MAX {
@@ -361,7 +371,7 @@ mod tests {
         let frames = |own: &str| {
             [
                 "   0: save".to_owned(),
-                format!("             at {root}/sim/core/src/monitor/watchdog.rs:1:2"),
+                format!("             at {root}/sim/core/src/monitor/watchdog/mod.rs:1:2"),
                 "   1: panic_fmt".into(),
                 "             at /rustc/x.rs:5:6".into(),
                 "   2: poll".into(),

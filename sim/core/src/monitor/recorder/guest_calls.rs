@@ -1,0 +1,171 @@
+//! The system calls of guests. A run can have many millions, so only the first ones and the refused ones are kept.
+//!
+//! Each call also leaves a fingerprint of two bytes. A second run that is given those of the first one notices the call
+//! at which it begins to differ, and keeps that call.
+use std::{
+    fmt,
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+use detcd_guest::SystemCall;
+use detcd_history::{Nanos, Text};
+
+use super::run_hash::RollingHash;
+
+const KEPT_MAX: usize = 100_000;
+const FINGERPRINTS_MAX: usize = 32 << 20;
+const REFUSED_MAX: usize = 8;
+
+/// For each call of a run, a short hash of all calls up to that one.
+pub type Fingerprints = Arc<[u16]>;
+
+#[derive(Debug, Clone)]
+pub struct GuestCall {
+    pub at: Nanos,
+    pub guest: Text,
+    pub call: SystemCall,
+}
+
+impl fmt::Display for GuestCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let GuestCall { at, guest, call } = self;
+        write!(f, "{at} {guest} [{}] {call}", call.thread)?;
+        if call.digest == 0 { Ok(()) } else { write!(f, " <data {:016x}>", call.digest) }
+    }
+}
+
+/// Whether two lines of traces show the same event. The arguments of a [`GuestCall`] do not count, because one that the
+/// call ignores may hold anything.
+pub fn is_same_event(one: &str, other: &str) -> bool {
+    fn around_arguments(line: &str) -> Option<(&str, &str)> {
+        let (head, rest) = line.split_once('(')?;
+        head.rsplit_once(' ')?.0.ends_with(']').then_some((head, rest.rsplit_once(") = ")?.1))
+    }
+    one == other || around_arguments(one).is_some_and(|parts| Some(parts) == around_arguments(other))
+}
+
+#[derive(Default)]
+pub struct GuestCalls {
+    pub count: usize,
+    /// The calls with which the run began.
+    pub kept: Vec<GuestCall>,
+    /// The fingerprints of the run that this one should repeat.
+    pub expected: Option<Fingerprints>,
+    hash: RollingHash,
+    fingerprints: Vec<u16>,
+    /// The first call that was not as expected, with the number of calls before it.
+    unexpected: Option<(usize, GuestCall)>,
+    /// The distinct calls that the simulator has refused, the latest first.
+    refused: Vec<GuestCall>,
+}
+
+impl GuestCalls {
+    pub(super) fn add(&mut self, call: GuestCall) {
+        if self.count < FINGERPRINTS_MAX {
+            (call.at.0, &call.guest, &call.call).hash(&mut self.hash);
+            // A multiplication mixes its highest bits best.
+            let fingerprint = (self.hash.finish() >> 48) as u16;
+            self.fingerprints.push(fingerprint);
+            if self.expected.take_if(|expected| expected.get(self.count) != Some(&fingerprint)).is_some() {
+                self.unexpected = Some((self.count, call.clone()));
+            }
+        }
+        if self.count < KEPT_MAX {
+            self.kept.push(call);
+        }
+        self.count += 1;
+    }
+
+    pub fn fingerprints(&self) -> Fingerprints {
+        self.fingerprints.as_slice().into()
+    }
+
+    /// Describes the first call that differs in `again`, a run that has expected the fingerprints of this one.
+    pub fn difference(&self, again: &GuestCalls) -> Option<String> {
+        let (same, second) = match &again.unexpected {
+            Some((same, call)) => (*same, call.to_string()),
+            None if again.count < self.fingerprints.len() => (again.count, "no further call".into()),
+            None => return None,
+        };
+        let calls = match self.kept.get(same) {
+            Some(first) => format!("{first}; again: {second}"),
+            None if same == self.count => format!("no further call; again: {second}"),
+            None => format!("the second run has {second} (`determinism` shows the calls of both runs)"),
+        };
+        Some(format!("System call {} is the first that differs: {calls}", same + 1))
+    }
+
+    pub(super) fn refuse(&mut self, refused: GuestCall) {
+        let SystemCall { name, arguments, result, .. } = &refused.call;
+        // An unknown call is refused whatever its arguments are.
+        let is_unknown = *result == -i64::from(libc::ENOSYS);
+        self.refused
+            .retain(|GuestCall { call, .. }| call.name != *name || !(is_unknown || call.arguments == *arguments));
+        self.refused.insert(0, refused);
+        self.refused.truncate(REFUSED_MAX);
+    }
+
+    /// If calls were refused, explains why this failure of a program proves nothing. The first line stands on its own,
+    /// because a sweep shows no more.
+    pub fn excuse(&self, failure: &str) -> Option<String> {
+        let SystemCall { name, arguments, .. } = &self.refused.first()?.call;
+        let calls: String = self.refused.iter().map(|call| format!("\n  {call}")).collect();
+        Some(format!(
+            "the simulator refused {name}({arguments}), which may have caused this failure: {failure}\n\
+             These calls failed only because the simulator lacks something, the latest first:{calls}\n\
+             Turn off the part of the program that makes them, or test it with `serve`"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(name: &'static str, arguments: &str, result: i32) -> GuestCall {
+        let call = SystemCall { thread: 7, name, arguments: arguments.into(), result: result.into(), digest: 0 };
+        GuestCall { at: Nanos(0), guest: "a".into(), call }
+    }
+
+    /// Compares two runs that end with reads with these results, after `same` equal calls.
+    fn difference(same: usize, first: &[i32], second: &[i32]) -> Option<String> {
+        let run = |results: &[i32], expected| {
+            let mut calls = GuestCalls { expected, ..GuestCalls::default() };
+            (0..same).for_each(|_| calls.add(call("getpid", "", 7)));
+            results.iter().for_each(|result| calls.add(call("read", "3", *result)));
+            assert!(calls.kept.len() <= KEPT_MAX);
+            calls
+        };
+        let first = run(first, None);
+        first.difference(&run(second, Some(first.fingerprints())))
+    }
+
+    #[test]
+    fn the_first_call_that_differs_is_named_however_late_it_comes() {
+        assert_eq!(difference(5, &[1], &[1]), None);
+        assert!(difference(5, &[1, 3], &[2, 4]).unwrap().ends_with("read(3) = 1; again: 0.000000s a [7] read(3) = 2"));
+        assert!(difference(5, &[1], &[]).unwrap().ends_with("again: no further call"));
+        assert!(difference(5, &[], &[1]).unwrap().contains("differs: no further call"));
+        let late = difference(200_000, &[1], &[2]).unwrap();
+        assert!(late.starts_with("System call 200001 ") && late.contains("read(3) = 2"), "{late}");
+    }
+
+    #[test]
+    fn refused_calls_are_distinct_and_bounded_and_the_latest_is_first() {
+        let mut calls = GuestCalls::default();
+        assert_eq!(calls.excuse("a ends"), None);
+        (0..40).for_each(|number| calls.refuse(call("open", &(number / 2).to_string(), -libc::ENOENT)));
+        (0..40).for_each(|number| calls.refuse(call("bpf", &number.to_string(), -libc::ENOSYS)));
+        let arguments: Vec<_> = calls.refused.iter().map(|it| &*it.call.arguments).collect();
+        assert_eq!(arguments, ["39", "19", "18", "17", "16", "15", "14", "13"]);
+    }
+
+    #[test]
+    fn traces_are_compared_without_the_arguments_of_calls() {
+        let line = |arguments, result| call("read", arguments, result).to_string();
+        assert!(is_same_event(&line("3", -2), &line("4", -2)));
+        assert!(!is_same_event(&line("3", 1), &line("3", 2)));
+        assert!(!is_same_event("a prints: f(1) = 2", "a prints: f(3) = 2"));
+    }
+}

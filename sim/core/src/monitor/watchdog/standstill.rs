@@ -1,0 +1,76 @@
+//! Decides when a simulation whose time stands still is given up.
+//!
+//! A guest is judged by its CPU time, because a busy host must not make a correct program fail.
+use std::time::Duration;
+
+use super::{Abort, STALL};
+
+/// The real time of the simulator, or the CPU time of a guest, after which the run counts as hung.
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+/// The real time after which a guest that gets too little CPU time is given up.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What has been spent since simulated time last advanced.
+#[derive(Default)]
+pub struct Standstill {
+    in_simulator: Duration,
+    in_guest: Duration,
+    guest_cpu: Duration,
+    /// The latest reading of the guest's CPU time.
+    reading: Option<Duration>,
+}
+
+impl Standstill {
+    /// Adds real time in which no guest ran. `place` begins the text of the abort.
+    pub fn add_simulator(&mut self, real: Duration, place: &str) -> Option<Abort> {
+        self.in_simulator += real;
+        (self.in_simulator >= HANG_TIMEOUT).then(|| Abort {
+            kind: "hang",
+            text: format!("{place}simulated time stood still for {} seconds", HANG_TIMEOUT.as_secs()),
+        })
+    }
+
+    /// Adds real time in which this guest ran. `reading` is the CPU time of its processes, which drops when one ends.
+    pub fn add_guest(&mut self, real: Duration, guest: &str, reading: Duration) -> Option<Abort> {
+        self.in_guest += real;
+        self.guest_cpu += reading.saturating_sub(self.reading.replace(reading).unwrap_or(reading));
+        if self.guest_cpu >= HANG_TIMEOUT {
+            let text = format!(
+                "{guest} has finished no system call for {} seconds of CPU time. It loops for ever, or spins for \
+                 another thread, which runs only after a call; let such a loop sleep or yield",
+                HANG_TIMEOUT.as_secs()
+            );
+            return Some(Abort { kind: "hang", text });
+        }
+        (self.in_guest >= STALL_TIMEOUT).then(|| {
+            let text = format!(
+                "the simulator has waited {} real seconds for {guest}, which got only {} seconds of CPU time. Run it \
+                 again on a less busy computer. If that does not help, the simulator is stuck; please report that",
+                STALL_TIMEOUT.as_secs(),
+                self.guest_cpu.as_secs()
+            );
+            Abort { kind: STALL, text }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns after how many real seconds, and how, a guest is given up that gets this much CPU time a second.
+    fn end(cpu_ms: u64) -> Option<(u64, &'static str)> {
+        let mut standstill = Standstill::default();
+        (1..1_000).find_map(|second| {
+            let reading = Duration::from_millis(99_000 + second * cpu_ms);
+            Some((second, standstill.add_guest(Duration::from_secs(1), "a", reading)?.kind))
+        })
+    }
+
+    #[test]
+    fn a_guest_is_blamed_only_for_the_cpu_time_that_it_got() {
+        assert_eq!(end(1_000), Some((31, "hang")));
+        assert_eq!(end(100), Some((301, "hang")));
+        assert_eq!(end(10), Some((600, STALL)));
+    }
+}

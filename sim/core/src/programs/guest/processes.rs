@@ -1,0 +1,70 @@
+//! The single processes of a guest, as targets of faults.
+use detcd_guest::ProcessInfo;
+use regex_lite::Regex;
+
+use super::{Guest, Running};
+use crate::programs::capture::shorten;
+
+/// A handle to one process. It does nothing once that process has ended.
+pub struct GuestProcess {
+    guest: Guest,
+    /// The start of the guest to which the process belongs, because a later start may use the same ids.
+    start: u64,
+    info: ProcessInfo,
+    /// Whether the whole program ends with this process.
+    pub is_first: bool,
+}
+
+impl Guest {
+    /// Returns the running processes whose command line matches, ordered by their ids.
+    pub fn processes(&self, pattern: &Regex) -> Vec<GuestProcess> {
+        let state = self.0.state.lock();
+        let all = state.running.iter().flat_map(|running| running.control.processes()).enumerate();
+        all.filter(|(_, info)| pattern.is_match(&info.command_line))
+            .map(|(place, info)| GuestProcess { guest: self.clone(), start: state.starts, info, is_first: place == 0 })
+            .collect()
+    }
+}
+
+impl GuestProcess {
+    /// Sends SIGKILL. Returns whether the process was still there.
+    pub fn kill(&self) -> bool {
+        self.if_running(|running| self.signal(running, libc::SIGKILL, "SIGKILL"))
+    }
+
+    pub fn ask_to_stop(&self) {
+        self.if_running(|running| self.signal(running, libc::SIGTERM, "SIGTERM"));
+    }
+
+    pub fn pause(&self) {
+        self.if_running(|running| {
+            *running.process_pauses.entry(self.info.pid).or_default() += 1;
+            self.signal(running, libc::SIGSTOP, "SIGSTOP");
+        });
+    }
+
+    /// Ends a pause. The process continues unless another fault pauses it, too. Returns whether it was still there.
+    pub fn resume(&self) -> bool {
+        self.if_running(|running| {
+            let pauses = running.process_pauses.get_mut(&self.info.pid).expect("the process was paused");
+            *pauses -= 1;
+            if *pauses == 0 {
+                self.signal(running, libc::SIGCONT, "SIGCONT");
+            }
+        })
+    }
+
+    fn if_running(&self, act: impl FnOnce(&mut Running)) -> bool {
+        let mut state = self.guest.0.state.lock();
+        let is_same = state.starts == self.start;
+        let is_listed = |running: &Running| running.control.processes().iter().any(|it| it.pid == self.info.pid);
+        state.running.as_mut().filter(|running| is_same && is_listed(running)).map(act).is_some()
+    }
+
+    fn signal(&self, running: &Running, signal: i32, name: &str) {
+        let ProcessInfo { pid, command_line } = &self.info;
+        let text = format!("gets {name} for its process {pid}: {}", shorten(&command_line.replace('\n', " ")));
+        self.guest.0.setup.log.note(self.guest.name(), &text);
+        running.control.signal_process(*pid, signal);
+    }
+}

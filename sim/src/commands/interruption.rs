@@ -1,0 +1,80 @@
+//! Lets a command have a last word when it is interrupted, and ends its child processes with it.
+use std::{
+    process::Command,
+    sync::{
+        atomic::{AtomicI32, Ordering::SeqCst},
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread,
+    time::Duration,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The signal that has arrived, or 0.
+static SIGNAL: AtomicI32 = AtomicI32::new(0);
+
+/// Notes the signal, and lets a second one end the process at once.
+extern "C" fn note(signal: i32) {
+    SIGNAL.store(signal, SeqCst);
+    set_handler(signal, libc::SIG_DFL);
+}
+
+fn set_handler(signal: i32, handler: libc::sighandler_t) -> libc::sighandler_t {
+    // SAFETY: the only handler is `note`, which is async-signal-safe.
+    unsafe { libc::signal(signal, handler) }
+}
+
+pub fn is_interrupted() -> bool {
+    SIGNAL.load(SeqCst) != 0
+}
+
+/// Does the work. If SIGINT or SIGTERM arrives meanwhile, calls `last_word`, and then lets the signal end the process.
+pub fn interruptible(work: impl FnOnce() + Send, last_word: impl FnOnce()) {
+    let earlier = [libc::SIGINT, libc::SIGTERM].map(|signal| {
+        let handler = set_handler(signal, note as extern "C" fn(i32) as libc::sighandler_t);
+        // A shell makes its background jobs ignore SIGINT.
+        if handler == libc::SIG_IGN {
+            set_handler(signal, handler);
+        }
+        (signal, handler)
+    });
+    let (working, done) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            work();
+            drop(working);
+        });
+        while done.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) && !is_interrupted() {}
+        for (signal, handler) in earlier {
+            set_handler(signal, handler);
+        }
+        if is_interrupted() {
+            last_word();
+            // SAFETY: the call touches no memory.
+            unsafe { libc::raise(SIGNAL.load(SeqCst)) };
+        }
+    });
+}
+
+/// Makes Linux kill the child when the thread that starts it ends (`PR_SET_PDEATHSIG` in `prctl(2)`).
+#[cfg(target_os = "linux")]
+pub fn end_with_parent(child: &mut Command) {
+    use std::{
+        io,
+        os::unix::process::{CommandExt, parent_id},
+        process,
+    };
+    let parent = process::id();
+    let bind = move || {
+        // SAFETY: the call touches no memory.
+        unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) };
+        if parent_id() == parent { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+    };
+    // SAFETY: the closure makes only system calls.
+    unsafe { child.pre_exec(bind) };
+}
+
+/// Does nothing, so the child finishes its run unless it gets the signal, too.
+#[cfg(not(target_os = "linux"))]
+pub fn end_with_parent(_: &mut Command) {}

@@ -1,0 +1,69 @@
+//! Connections and datagrams between two machines fail as they do on Linux.
+use super::{CHECK, Report, Scenario, fault, program};
+
+/// Runs a server, and from 3.05 s on a client that must come to its end.
+fn talk(server: &str, client: &[&str], faults: &str) -> Report {
+    let server = program("server", &[server, "sleep 99000"]);
+    let client = program("client", client);
+    Scenario::new(&format!("{server}{client}start_ms = 3_050\non_exit = 'done'\n{CHECK}{faults}")).run()
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_close_or_a_kill_with_unread_bytes_resets_the_connection() {
+    for (server, faults) in [("accept 100", ""), ("accept 99000", &*fault("kind = 'kill'\non = 'server'"))] {
+        let report = talk(server, &["hold server:7000"], faults);
+        assert_eq!(report.expect(0, &[]).lines("client"), ["connected", "ConnectionReset"]);
+    }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_second_write_to_a_closed_connection_gets_epipe_and_sigpipe() {
+    let report = talk("accept 0", &["write server:7000"], "");
+    let (at, line) = report.expect(0, &[]).printed("client")[1];
+    assert!(line == "BrokenPipe" && (3.6..3.7).contains(&at), "{}", report.text);
+    talk("accept 0", &["die-at-sigpipe", "write server:7000"], "").expect(1, &["client ends with SIGPIPE"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_server_sees_the_port_of_its_client() {
+    let report = talk("accept 0", &["write server:7000"], "");
+    assert_eq!(report.expect(0, &[]).lines("server")[0], report.lines("client")[0]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_user_timeout_ends_a_connection_under_a_partition() {
+    let cut = fault("kind = 'partition'\non = 'client'\nlinks = 'all'");
+    let report = talk("listen", &["write server:7000 1000"], &cut);
+    let (at, line) = report.expect(0, &[]).printed("client")[1];
+    assert!(line == "TimedOut" && (6.1..6.5).contains(&at), "{}", report.text);
+    talk("listen", &["write server:7000 5000"], &cut).expect(1, &["client has not ended"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn datagrams_meet_the_faults_of_the_network() {
+    // Twenty of the datagrams are sent during the fault.
+    for (fields, outcome, expected) in [
+        ("kind = 'partition'\nlinks = 'all'", "WouldBlock", 20..=20),
+        ("kind = 'loss'\nlinks = 'all'\npercent = 30", "WouldBlock", 3..=17),
+        ("kind = 'power_loss'", "WouldBlock", 20..=20),
+        ("kind = 'kill'", "ConnectionRefused", 20..=20),
+    ] {
+        let report = talk("listen-udp", &["ping server:7000"], &fault(&format!("{fields}\non = 'server'")));
+        let lines = report.expect(0, &["1 took effect"]).lines("client");
+        let count = |outcome| lines.iter().filter(|line| **line == outcome).count();
+        assert!(expected.contains(&count(outcome)) && count(outcome) + count("answered") == 60, "{fields}: {lines:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_datagram_for_a_closed_port_is_refused() {
+    for step in ["ping server:7001", "ping n1:7000"] {
+        assert_eq!(talk("listen-udp", &[step], "").expect(0, &[]).lines("client"), ["ConnectionRefused"; 60]);
+    }
+}
