@@ -1,5 +1,8 @@
 //! Defines the command that starts a guest, and the ways in which a guest can end.
-use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf};
+use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf, time::Duration};
+
+/// The home directory and the first working directory of each guest.
+pub const HOME: &str = "/machine";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
@@ -8,6 +11,27 @@ pub struct Command {
     pub args: Vec<OsString>,
     /// The guest's environment. It inherits no variables, and gets only these and a few that make it deterministic.
     pub env: BTreeMap<OsString, OsString>,
+}
+
+/// What a machine's disk holds when the run begins, apart from the host's files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Installation {
+    /// The files and directories of the host that are copied into [`HOME`].
+    pub files: Vec<PathBuf>,
+    /// The user that owns the machine's files and runs its program.
+    pub user: User,
+    /// The wall time that the copies get as their modification time.
+    pub wall: Duration,
+    /// Decides the order in which directories are listed.
+    pub seed: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum User {
+    /// The ordinary user `guest`, with the id 1000.
+    #[default]
+    Guest,
+    Root,
 }
 
 /// The exit status of a guest that has ended by itself.
@@ -44,6 +68,6 @@ pub enum Error {
     Host(String),
     #[error("does not start: {0}")]
     Start(String),
-    #[error("calls {call}, which is not simulated. {advice}, or test it with `serve`")]
-    NotSimulated { call: String, advice: &'static str },
+    #[error("cannot go on: {0}")]
+    Lost(String),
 }

@@ -1,10 +1,14 @@
-//! Lets other tasks and threads signal a guest or kill it.
-use std::{io, ptr, sync::Arc};
+//! Lets other tasks and threads see the processes of a guest, signal them and kill them.
+use std::{collections::BTreeMap, fs, io, mem, ptr, sync::Arc, time::Duration};
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// A handle to a guest. Clones refer to the same guest. To pause a guest, do not poll it. To kill it, drop it.
+/// The unit of the CPU times in `proc_pid_stat(5)`.
+const TICK: Duration = Duration::from_millis(10);
+
+/// A handle to a guest. Clones refer to the same guest. To pause all its processes, do not poll it. To kill them, drop
+/// it.
 #[derive(Clone, Default)]
 pub struct Control(Arc<Shared>);
 
@@ -16,42 +20,96 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    signals: Vec<i32>,
-    /// The id of the real process. It is cleared before the kernel can reuse the id for another process.
-    pid: Option<i32>,
+    /// The signals that wait to be sent, each with its receiver. `None` stands for the first process.
+    signals: Vec<(Option<i32>, i32)>,
+    /// Maps the id of each real process to the id that the guest sees. An entry is removed before the host can reuse
+    /// the real id for another process.
+    processes: BTreeMap<i32, i32>,
+}
+
+/// A running process of a guest.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProcessInfo {
+    /// The process id, as the guest sees it.
+    pub pid: i32,
+    /// The command line as `ps` shows it, which a process may have replaced by a title.
+    pub command_line: String,
 }
 
 impl Control {
-    /// Sends a signal, which the guest gets when it runs next.
+    /// Sends a signal to the guest's first process, which gets it when the guest runs next.
     pub fn signal(&self, signal: i32) {
-        self.0.state.lock().signals.push(signal);
+        self.0.state.lock().signals.push((None, signal));
         self.0.task.wake();
     }
 
-    /// Kills the real process, and waits until it is gone. Any thread may do that, even while the guest blocks another
-    /// thread.
+    /// Sends a signal to one of [`Control::processes`], if that process still runs.
+    pub fn signal_process(&self, pid: i32, signal: i32) {
+        self.0.state.lock().signals.push((Some(pid), signal));
+        self.0.task.wake();
+    }
+
+    /// Returns the running processes, ordered by their ids.
+    pub fn processes(&self) -> Vec<ProcessInfo> {
+        let describe = |(real, pid): (&i32, &i32)| {
+            let words = fs::read(format!("/proc/{real}/cmdline")).unwrap_or_default();
+            let command_line = String::from_utf8_lossy(&words).replace('\0', " ").trim_end().to_owned();
+            ProcessInfo { pid: *pid, command_line }
+        };
+        let mut processes: Vec<_> = self.0.state.lock().processes.iter().map(describe).collect();
+        processes.sort();
+        processes
+    }
+
+    /// Returns the real CPU time that the running processes have used. It drops when one of them ends.
+    pub fn cpu_time(&self) -> Duration {
+        let ticks = |real: &i32| {
+            let status = fs::read_to_string(format!("/proc/{real}/stat")).ok()?;
+            let user_and_system = status.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+            user_and_system.map(|ticks| ticks.parse::<u32>().ok()).sum::<Option<u32>>()
+        };
+        TICK * self.0.state.lock().processes.keys().filter_map(ticks).sum()
+    }
+
+    /// Kills the real processes, and waits until they are gone. Any thread may do that, even while the guest blocks
+    /// another thread.
     pub fn abandon(&self) {
-        let Some(pid) = self.0.state.lock().pid.take() else { return };
-        // SAFETY: the calls touch no memory. The process leads a group of its own, and each of its threads must be
-        // waited for.
-        unsafe {
-            libc::kill(pid, libc::SIGKILL);
-            while libc::waitpid(-pid, ptr::null_mut(), 0) > 0
-                || io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
-            {}
-        }
+        let processes = mem::take(&mut self.0.state.lock().processes);
+        processes.into_keys().for_each(kill_and_reap);
     }
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 impl Control {
-    pub(crate) fn set_pid(&self, pid: Option<i32>) {
-        self.0.state.lock().pid = pid;
+    pub(crate) fn add_process(&self, real: i32, pid: i32) {
+        self.0.state.lock().processes.insert(real, pid);
+    }
+
+    /// Removes a real process from the list, and returns whether it was listed.
+    pub(crate) fn forget_process(&self, real: i32) -> bool {
+        self.0.state.lock().processes.remove(&real).is_some()
+    }
+
+    pub(crate) fn kill_process(&self, real: i32) {
+        if self.forget_process(real) {
+            kill_and_reap(real);
+        }
     }
 
     /// Takes the signals that were sent since the last call, and registers `task` to be woken by the next signal.
-    pub(crate) fn take_signals(&self, task: &std::task::Waker) -> Vec<i32> {
+    pub(crate) fn take_signals(&self, task: &std::task::Waker) -> Vec<(Option<i32>, i32)> {
         self.0.task.register(task);
-        std::mem::take(&mut self.0.state.lock().signals)
+        mem::take(&mut self.0.state.lock().signals)
+    }
+}
+
+/// Ends a real process. It leads a process group of its own, so a wait for that group reaps each of its threads.
+fn kill_and_reap(real: i32) {
+    // SAFETY: the calls touch no memory.
+    unsafe {
+        libc::kill(real, libc::SIGKILL);
+        while libc::waitpid(-real, ptr::null_mut(), 0) > 0
+            || io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
+        {}
     }
 }

@@ -1,6 +1,10 @@
 //! Defines what a guest needs from the simulator: its machine's clocks and network, and a place to report what the
 //! guest does.
+//!
+//! Traffic within a machine never comes here, whether it goes to a loopback address or to the machine's own address.
 use std::{
+    fmt,
+    hash::{Hash, Hasher},
     io,
     net::{Ipv4Addr, SocketAddrV4},
     task::{Context, Poll, Waker},
@@ -15,18 +19,34 @@ pub trait Machine {
 
     fn address(&self) -> Ipv4Addr;
 
+    /// Returns the name and the address of every machine of the run.
+    fn hosts(&self) -> Vec<(String, Ipv4Addr)>;
+
     fn clocks(&self) -> Clocks;
 
     /// Wakes the task when the monotonic clock has advanced by this much.
     fn wake_after(&self, time: Duration, task: &Waker);
 
-    /// Listens on a port. The IP address is the machine's own, a loopback address, or 0.0.0.0 to listen on both.
+    /// Wakes the task when the wall clock next jumps.
+    fn wake_at_jump(&self, task: &Waker);
+
+    /// Listens for TCP connections from other machines.
     ///
     /// # Errors
     /// Fails if the port is in use.
-    fn listen(&self, address: SocketAddrV4) -> io::Result<Box<dyn Listener>>;
+    fn listen(&self, port: u16) -> io::Result<Box<dyn Listener>>;
 
-    fn connect(&self, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
+    /// Opens a TCP connection from a port of this machine to another machine.
+    fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+    /// Sends a UDP datagram to another machine. It may be lost or overtaken.
+    ///
+    /// # Errors
+    /// Fails if the destination is outside of the simulated network.
+    fn send(&self, datagram: Datagram) -> io::Result<()>;
+
+    /// Returns the next UDP datagram that has arrived at any port of this machine.
+    fn poll_receive(&self, cx: &mut Context<'_>) -> Poll<Datagram>;
 
     /// Called when the guest has printed a line.
     fn print(&self, output: Output, line: &str);
@@ -34,6 +54,9 @@ pub trait Machine {
     /// Called when a system call has returned. Comparing these calls between two runs shows where the runs begin to
     /// differ.
     fn returned(&self, call: SystemCall);
+
+    /// Called when a system call fails only because the simulator lacks something that Linux has.
+    fn refused(&self, call: &SystemCall);
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -50,13 +73,24 @@ pub trait Listener {
 /// One end of a TCP connection. Dropping it closes it.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// Returns the address of the other end.
-    fn peer(&self) -> Ipv4Addr;
+    fn peer(&self) -> SocketAddrV4;
 
-    /// Returns the port of the connection's client side.
-    fn ephemeral_port(&self) -> u16;
+    /// Is ready if a write would not have to wait.
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+
+    /// Is ready once the connection was reset or has timed out. Unlike a read, it also reports a failure that follows
+    /// the other end's orderly close.
+    fn poll_failure(&mut self, cx: &mut Context<'_>) -> Poll<io::Error>;
+
+    /// Chooses whether the other end gets a reset in place of an orderly close, when this end is dropped or its
+    /// program is killed.
+    fn set_resets_at_close(&mut self, resets: bool);
 
     /// Sets the keepalive probes. With `None`, an idle connection never notices that its other end is gone.
     fn set_keep_alive(&mut self, keep_alive: Option<KeepAlive>);
+
+    /// Sets how long sent data may stay unacknowledged (`TCP_USER_TIMEOUT` in `tcp(7)`).
+    fn set_user_timeout(&mut self, timeout: Option<Duration>);
 }
 
 /// The settings of TCP keepalive probes (see `tcp(7)`).
@@ -67,19 +101,76 @@ pub struct KeepAlive {
     pub probes: u32,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Datagram {
+    pub from: SocketAddrV4,
+    pub to: SocketAddrV4,
+    pub payload: Payload,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Payload {
+    Data(Vec<u8>),
+    /// The ICMP message with which a machine answers a datagram for a port that nothing is bound to.
+    PortUnreachable,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Output {
     Stdout,
     Stderr,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+/// A system call that has returned. It is displayed as strace would show it, without the thread.
+#[derive(Debug, Clone)]
 pub struct SystemCall {
-    /// The number of the calling thread, counted from 0.
-    pub thread: u32,
+    /// The id of the calling thread, as the guest sees it.
+    pub thread: i32,
     pub name: &'static str,
+    /// The arguments, for a reader. They are not compared or hashed, because one that the call ignores may hold
+    /// anything.
+    pub arguments: Box<str>,
     /// The call's result, which is negative for an error.
     pub result: i64,
     /// A hash of the bytes that the call has taken from the guest, or given to it.
     pub digest: u64,
+}
+
+impl SystemCall {
+    fn identity(&self) -> (i32, &str, i64, u64) {
+        (self.thread, self.name, self.result, self.digest)
+    }
+}
+
+impl PartialEq for SystemCall {
+    fn eq(&self, other: &SystemCall) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for SystemCall {}
+
+impl Hash for SystemCall {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.identity().hash(state);
+    }
+}
+
+impl fmt::Display for SystemCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}({}) = ", self.name, self.arguments)?;
+        match self.result {
+            error @ -4095..0 => write!(f, "-1 {}", error_name(-error as i32)),
+            address @ 0x1_0000_0000.. => write!(f, "{address:#x}"),
+            result => write!(f, "{result}"),
+        }
+    }
+}
+
+fn error_name(number: i32) -> String {
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    if let Some((name, description)) = syscalls::Errno::new(number).name_and_description() {
+        return format!("{name} ({description})");
+    }
+    format!("(error {number})")
 }

@@ -1,41 +1,48 @@
-//! A guest on Linux on x86-64. Each module may use the ones listed before it:
+//! A simulated Linux machine on x86-64. Each module may use the ones listed before it:
 //!
-//! 1. `ptrace` stops and resumes the real threads. `vdso` is the clock that a guest reads without a call. `launch`
-//!    starts the process.
-//! 2. `answer` defines the outcomes of a system call. `files` has the simulated descriptors, and `signals` has the
-//!    signal handlers.
-//! 3. `process` is the state of a guest.
-//! 4. `calls` answers each system call.
-//! 5. `scheduler` chooses the thread that runs next.
-mod answer;
+//! 1. `abi` has the types of the arguments and results of system calls, `wait` the wait queues, and `clock` the time.
+//! 2. `tracee` starts, stops and resumes real processes.
+//! 3. `fs` is the machine's tree of files. It is the only part that survives a restart.
+//! 4. `files` has the objects that descriptors refer to, and `net` adds sockets to them.
+//! 5. `kernel` is the state of the running machine: its processes with their threads, signals and futexes.
+//! 6. `calls` answers each system call.
+//! 7. `scheduler` chooses the thread that runs next.
+mod abi;
 mod calls;
+mod clock;
 mod files;
-mod launch;
-mod process;
-mod ptrace;
+mod fs;
+mod kernel;
+mod net;
 mod scheduler;
-mod signals;
-mod vdso;
+mod tracee;
+mod wait;
 
 use std::{future::poll_fn, rc::Rc};
 
-pub use self::launch::check_host;
-use self::{process::Process, scheduler::Scheduler};
-use crate::{Command, Control, Error, Exit, Machine, Mounts};
+use futures::{FutureExt, future::LocalBoxFuture};
 
-/// Runs a program until it ends. The process is killed if this future is dropped, or if its thread ends in any way.
+pub use self::{fs::Disk, tracee::check_host};
+use self::{kernel::Kernel, scheduler::Scheduler};
+use crate::{Command, Control, Error, Exit, Machine};
+
+/// Runs a program until its first process ends. As in a container, all other processes are then killed. They are also
+/// killed if this future is dropped, or if its thread ends in any way.
 ///
 /// The calling thread stays on its core from now on, and the guest shares that core, because they take turns.
 ///
 /// # Errors
-/// Fails if the program does not start, or does something that is not simulated.
-pub async fn run(
+/// Fails if the program does not start, or if the host cannot go on running it.
+pub fn run(
     command: &Command,
-    mounts: Mounts,
+    disk: Disk,
     machine: Rc<dyn Machine>,
     control: Control,
     seed: u64,
-) -> Result<Exit, Error> {
-    let mut scheduler = Scheduler::new(Process::start(command, mounts, machine, control.clone(), seed)?, control);
-    poll_fn(|cx| scheduler.poll(cx)).await
+) -> LocalBoxFuture<'_, Result<Exit, Error>> {
+    let running = async move {
+        let mut scheduler = Scheduler::new(Kernel::boot(command, disk, machine, control, seed)?);
+        poll_fn(|cx| scheduler.poll(cx)).await
+    };
+    running.boxed_local()
 }

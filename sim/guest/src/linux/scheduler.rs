@@ -1,210 +1,228 @@
-//! Runs one thread at a time, from one system call to the next. The seed chooses the thread.
+//! Runs one thread of a machine at a time, from one system call to the next. The seed chooses the thread.
 //!
 //! Invariants:
-//! - Between two polls every thread is stopped: at a call, after `rdtsc`, or before its first instruction.
-//! - A step takes simulated time. The next one waits until the machine's clock has caught up, so the rest of the
+//! - Between two polls every thread is stopped: at a call, at a trap, or before its first instruction.
+//! - A step takes simulated time. The next one waits until the simulator's clock has caught up, so the rest of the
 //!   simulation runs in between.
 use std::{
-    mem,
     task::{Context, Poll},
     time::Duration,
 };
 
 use super::{
-    answer::{Ending, Halt, WaitOn},
+    abi::{Address, Errno, Halt, Pid, Refused},
     calls,
-    process::{Call, Process, Thread, ThreadNumber, bytes_of},
-    ptrace::{Registers, Stop, Tid, Until},
-    signals::Action,
-    vdso::{self, ClockPage},
+    clock::{ClockKind, Deadline, STEP_NS},
+    kernel::{Call, INIT, Kernel, OnSignal, Process, SigInfo, Thread},
+    tracee::{READS_MAX, Registers, Stop},
 };
-use crate::{Control, Error, Exit, SystemCall};
+use crate::{Error, Exit};
 
-/// On average, the scheduler chooses a thread anew once in this many system calls, even if the current thread could
-/// continue.
-const CALLS_PER_SWITCH: usize = 16;
+/// On average, the scheduler chooses a thread anew once in this many steps, even if the current thread could continue.
+const STEPS_PER_SWITCH: usize = 16;
+/// One in this many starts of a machine is a busy one, on which threads are now and then held back.
+const STARTS_PER_BUSY: usize = 4;
+/// On a busy machine, a thread is held back once in this many steps, for up to this long.
+const STEPS_PER_HOLD: usize = 2_000;
+const HOLD_NS_MAX: usize = 20_000_000;
+/// The simulated time for which a thread has been busy when it is preempted.
+const TIME_SLICE_NS: u64 = 100_000;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 
 pub struct Scheduler {
-    process: Process,
-    control: Control,
+    kernel: Kernel,
+    is_busy: bool,
 }
 
 impl Scheduler {
-    pub fn new(process: Process, control: Control) -> Scheduler {
-        Scheduler { process, control }
+    pub fn new(mut kernel: Kernel) -> Scheduler {
+        Scheduler { is_busy: kernel.draw(STARTS_PER_BUSY) == 0, kernel }
     }
 
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
-        match self.advance(cx) {
-            Ok(()) => Poll::Pending,
-            Err(ending) => {
-                self.process.files.flush_output();
-                Poll::Ready(ending)
-            }
-        }
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Exit, Error>> {
+        let Some(ending) = self.advance(cx).map(|()| self.kernel.exit).transpose() else { return Poll::Pending };
+        self.kernel.outputs.iter().for_each(|lines| lines.flush());
+        Poll::Ready(ending)
     }
 
-    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Ending> {
-        let machine_ns = self.process.clock.follow(&*self.process.machine);
-        for signal in self.control.take_signals(cx.waker()) {
-            self.process.signal_process(signal);
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+        let kernel = &mut self.kernel;
+        let machine_ns = kernel.clock.follow(&*kernel.machine);
+        for (pid, signal) in kernel.control.take_signals(cx.waker()) {
+            kernel.send_signal(
+                pid.unwrap_or(kernel.first),
+                None,
+                SigInfo::from_process(signal, libc::SI_USER, INIT, 0),
+            );
         }
-        while self.process.clock.now_ns <= machine_ns {
-            self.process.files.refresh(self.process.clock.now_ns, cx.waker());
-            self.process.assign_signals().map_err(Ok)?;
-            let Some(next) = self.choose() else {
-                self.wake_at_deadline(machine_ns, cx);
+        while self.kernel.clock.now_ns <= machine_ns && self.kernel.exit.is_none() {
+            self.kernel.network.refresh(cx.waker());
+            self.kernel.expire_timers();
+            if !self.choose() {
+                self.wake_at_deadline(cx);
                 return Ok(());
-            };
-            self.process.current = next;
+            }
             self.step()?;
         }
-        self.process.machine.wake_after(Duration::from_nanos(self.process.clock.now_ns - machine_ns), cx.waker());
+        self.kernel.machine.wake_after(Duration::from_nanos(self.kernel.clock.now_ns - machine_ns), cx.waker());
         Ok(())
     }
 
-    fn wake_at_deadline(&self, machine_ns: u64, cx: &Context<'_>) {
-        let waits = self.process.threads.values().filter_map(|thread| thread.call.as_ref()?.wait);
-        let Some(deadline_ns) = waits.filter_map(|wait| wait.deadline_ns).min() else { return };
-        self.process.machine.wake_after(Duration::from_nanos(deadline_ns - machine_ns), cx.waker());
-    }
-
-    fn is_ready(&self, thread: &Thread) -> bool {
-        let Some(Call { wait: Some(wait), is_woken, .. }) = &thread.call else { return true };
-        let has_come = match wait.on {
-            WaitOn::Time => false,
-            WaitOn::Files(changes) => changes != self.process.files.changes(),
-            WaitOn::Futex { .. } => *is_woken,
-            WaitOn::Signals(set) => set & self.process.signals.pending != 0,
-        };
-        has_come || thread.interrupt.is_some() || self.process.has_passed(wait.deadline_ns)
-    }
-
-    fn choose(&mut self) -> Option<ThreadNumber> {
-        let current = self.process.current;
-        let may_go_on = self.process.threads.get(&current).is_some_and(|thread| self.is_ready(thread));
-        if may_go_on && self.process.draw(CALLS_PER_SWITCH) > 0 {
-            return Some(current);
+    fn wake_at_deadline(&self, cx: &Context<'_>) {
+        let Kernel { processes, machine, clock, .. } = &self.kernel;
+        let threads =
+            processes.values().filter(|process| !process.is_stopped).flat_map(|process| process.threads.values());
+        let deadlines = threads.filter_map(|thread| match thread.held_until_ns {
+            ns if ns > clock.now_ns => Some(Deadline { clock: ClockKind::Monotonic, ns }),
+            _ => thread.wait()?.deadline,
+        });
+        let deadlines =
+            deadlines.chain(self.kernel.timer_deadlines()).filter(|deadline| deadline.clock != ClockKind::Cpu);
+        if let Some(left_ns) = deadlines.map(|deadline| clock.left_ns(deadline, 0)).min() {
+            machine.wake_after(Duration::from_nanos(left_ns), cx.waker());
+            machine.wake_at_jump(cx.waker());
         }
-        let ready = self.process.threads.iter().filter(|(_, thread)| self.is_ready(thread));
-        let ready: Vec<_> = ready.map(|(number, _)| *number).collect();
-        (!ready.is_empty()).then(|| ready[self.process.draw(ready.len())])
     }
 
-    /// Answers the call of the current thread, and runs it up to the next one.
-    fn step(&mut self) -> Result<(), Ending> {
-        let process = &mut self.process;
-        let Some(Call { registers, .. }) = process.thread().call else { return self.run_to_next_call() };
-        process.digest = 0;
-        process.began_ns();
-        let mut restarts = false;
-        let result = match calls::answer(process) {
+    fn is_ready(&self, process: &Process, tid: Pid, thread: &Thread) -> bool {
+        let clock = &self.kernel.clock;
+        let has_signal = || process.pending.set() | thread.pending.set() != 0 && process.deliverable(tid) != 0;
+        let can_go_on = thread.wait().is_none_or(|wait| {
+            wait.wakeup.is_woken()
+                || wait.deadline.is_some_and(|deadline| clock.left_ns(deadline, process.cpu_ns) == 0)
+                || (wait.on_signal != OnSignal::Finish && has_signal())
+        });
+        process.fatal_signal.is_some() || (can_go_on && !process.is_stopped && thread.held_until_ns <= clock.now_ns)
+    }
+
+    /// Makes a ready thread the current one. Returns false if there is none.
+    fn choose(&mut self) -> bool {
+        let may_go_on =
+            self.kernel.has_thread() && self.is_ready(self.kernel.process(), self.kernel.tid, self.kernel.thread());
+        if may_go_on && self.kernel.draw(STEPS_PER_SWITCH) > 0 {
+            return true;
+        }
+        let mut ready = Vec::new();
+        for (pid, process) in &self.kernel.processes {
+            let threads = process.threads.iter().filter(|(tid, thread)| self.is_ready(process, **tid, thread));
+            ready.extend(threads.map(|(tid, _)| (*pid, *tid)));
+        }
+        if !ready.is_empty() {
+            (self.kernel.pid, self.kernel.tid) = ready[self.kernel.draw(ready.len())];
+        }
+        !ready.is_empty()
+    }
+
+    /// Answers the call of the current thread, and runs the thread up to its next stop.
+    fn step(&mut self) -> Result<(), Error> {
+        if let Some(signal) = self.kernel.process().fatal_signal {
+            self.kernel.end_process(Exit::Signal(signal));
+            return Ok(());
+        }
+        if self.kernel.thread().call.is_some() && !self.answer()? {
+            return Ok(());
+        }
+        let kernel = &mut self.kernel;
+        while let Some(info) = kernel.next_handled_signal() {
+            kernel.enter_handler(info);
+        }
+        if !kernel.has_thread() || kernel.process().is_stopped {
+            return Ok(());
+        }
+        if self.is_busy && kernel.draw(STEPS_PER_HOLD) == 0 {
+            kernel.thread_mut().held_until_ns = kernel.clock.now_ns + kernel.draw(HOLD_NS_MAX) as u64;
+            return Ok(());
+        }
+        self.run()
+    }
+
+    /// Answers the call of the current thread. Returns whether the call is over.
+    fn answer(&mut self) -> Result<bool, Error> {
+        let kernel = &mut self.kernel;
+        if !kernel.has_waited() {
+            kernel.call().began_ns = kernel.clock.now_ns;
+        }
+        let mut request = calls::Request::of(kernel);
+        let answer = request.answer(kernel);
+        let is_refused = matches!(answer, Err(Refused(_)));
+        let mut interruption = None;
+        let result = match answer {
             Ok(result) => result,
-            Err(Halt::Errno(number)) => -i64::from(number),
-            Err(Halt::End(ending)) => return Err(ending),
-            Err(Halt::Wait(wait)) => {
-                let Some(handler_restarts) = process.thread().interrupt else {
-                    process.call().wait = Some(wait);
-                    return Ok(());
-                };
-                restarts = handler_restarts && wait.restarts;
+            Err(Errno(number) | Refused(number)) => -i64::from(number),
+            Err(Halt::Broken(error)) => return Err(*error),
+            Err(Halt::Wait) => {
+                let on_signal = kernel.thread().wait().expect("the call waits").on_signal;
+                let signal = if on_signal == OnSignal::Finish { None } else { kernel.next_handled_signal() };
+                let Some(info) = signal else { return Ok(false) };
+                let restarts =
+                    on_signal == OnSignal::Restart && kernel.process().action(info.signal).has(libc::SA_RESTART);
+                interruption = Some((info, restarts));
                 -i64::from(libc::EINTR)
             }
         };
-        process.clock.spend(vdso::STEP_NS);
-        let name = calls::name(registers.orig_rax);
-        process.machine.returned(SystemCall { thread: process.current.0, name, result, digest: process.digest });
-        let Some(thread) = process.threads.get_mut(&process.current) else { return Ok(()) };
-        // The thread has no call any more if it has just replaced its program.
-        if let Some(call) = thread.call.take() {
-            if call.closes_file() {
-                process.files.changed();
-            }
-            // To restart the call, move the instruction pointer back to its `syscall` instruction. Whether or not the
-            // call restarts, its number (`orig_rax`) is set to -1 below, which makes the kernel skip the call if it has
-            // not performed it yet.
-            let registers = match restarts {
-                true => Registers { rax: registers.orig_rax, rip: registers.rip - SYSCALL_BYTES, ..registers },
-                false => Registers { rax: result as u64, ..registers },
-            };
-            process.tracee.set_registers(thread.tid, &Registers { orig_rax: u64::MAX, ..registers });
+        kernel.spend(STEP_NS);
+        let call = request.describe(&kernel.exchange, result);
+        if is_refused {
+            kernel.machine.refused(&call);
         }
-        self.run_to_next_call()
+        kernel.machine.returned(call);
+        // A call that ends the thread or replaces its registers has no result.
+        if kernel.has_thread() && kernel.thread_mut().call.take().is_some() {
+            let Thread { registers, blocked, saved_blocked, .. } = kernel.thread_mut();
+            registers.rax = result as u64;
+            match interruption {
+                None => *blocked = saved_blocked.take().unwrap_or(*blocked),
+                Some((info, restarts)) => {
+                    if restarts {
+                        registers.rax = registers.orig_rax;
+                        registers.rip -= SYSCALL_BYTES;
+                    }
+                    kernel.enter_handler(info);
+                }
+            }
+        }
+        Ok(true)
     }
 
-    fn run_to_next_call(&mut self) -> Result<(), Ending> {
-        let process = &mut self.process;
-        let tid = process.thread().tid;
-        process.thread().interrupt = None;
-        for signal in mem::take(&mut process.thread().signals) {
-            process.tracee.send_signal(tid, signal);
-        }
-        let mut signal = 0;
-        let mut reads = 0;
-        while let Stop::Signal(next) = self.resume(tid, signal).map_err(Ok)? {
-            let is_read = next == libc::SIGSEGV && self.answer_rdtsc(tid);
-            signal = if is_read { 0 } else { self.admit(tid, next)? };
-            reads += u64::from(is_read);
-            // End the step after many `rdtsc` reads, so that a thread that spins on the counter lets other threads run.
-            // The other clocks have the same limit.
-            if reads == vdso::READS_MAX {
-                return Ok(());
+    /// Runs the current thread until its next call or trap. Each time that it reads the clock, the clock advances.
+    fn run(&mut self) -> Result<(), Error> {
+        // A thread that spins on `rdtsc` lets others run after as many reads as one that spins on another clock.
+        for _ in 0..READS_MAX {
+            let kernel = &mut self.kernel;
+            let tid = kernel.tid;
+            kernel.vdso.set_clock(&kernel.clock);
+            let Process { image, threads, .. } = kernel.process_mut();
+            let thread = threads.get_mut(&tid).expect("the current thread lives");
+            let stop = image.tracee.run(thread.real, &mut thread.registers)?;
+            thread.call = (stop == Stop::Call).then(Call::default);
+            kernel.spend(kernel.vdso.now_ns().saturating_sub(kernel.clock.now_ns));
+            match stop {
+                Stop::Call => {}
+                Stop::Preempted => kernel.spend(TIME_SLICE_NS),
+                Stop::Trap { signal, code, address } => {
+                    kernel.spend(STEP_NS);
+                    if signal == libc::SIGSEGV && code == libc::SI_KERNEL && emulate_rdtsc(kernel) {
+                        continue;
+                    }
+                    kernel.force_signal(SigInfo { signal, code, source: bytemuck::cast(address), value: 0 });
+                }
             }
+            break;
         }
-        let registers = self.process.tracee.registers(tid);
-        self.process.thread().call = Some(Call::new(registers));
         Ok(())
     }
+}
 
-    /// Lets a thread run until its next stop. Each time that the guest reads the clock, the clock advances.
-    fn resume(&mut self, tid: Tid, signal: i32) -> Result<Stop, Exit> {
-        let Process { tracee, clock, .. } = &mut self.process;
-        let page: ClockPage = [clock.now_ns, clock.wall_offset_ns, vdso::READS_MAX];
-        tracee.write(vdso::CLOCK, bytes_of(&page));
-        let stop = tracee.resume(tid, Until::NextCall, signal)?;
-        let mut now = [0; 8];
-        tracee.read(vdso::CLOCK, &mut now);
-        clock.spend(u64::from_le_bytes(now).saturating_sub(clock.now_ns));
-        Ok(stop)
-    }
-
-    /// Decides what to do with a signal at which a thread has stopped. Returns the signal to deliver, or 0 for none. A
-    /// fatal signal ends the guest here and is not passed to the kernel, which would end all threads at once.
-    fn admit(&mut self, tid: Tid, signal: i32) -> Result<i32, Ending> {
-        let process = &mut self.process;
-        match process.signals.action(signal) {
-            Action::Ignore => Ok(0),
-            Action::Terminate => Err(Ok(Exit::Signal(signal))),
-            // `rdtsc` traps with SIGSEGV. If the guest had blocked SIGSEGV at such a trap, the kernel has removed the
-            // guest's handler for it.
-            Action::Handle { .. } if signal == libc::SIGSEGV && !process.tracee.has_handler(signal) => {
-                let call = "rdtsc while it blocks SIGSEGV, and later needs its handler for that signal".into();
-                Err(Err(Error::NotSimulated { call, advice: "Let it read another clock" }))
-            }
-            Action::Handle { .. } => {
-                process.signals.handled(signal);
-                process.tracee.set_sender(tid, process.pid);
-                Ok(signal)
-            }
-        }
-    }
-
-    /// Emulates the instructions that read the CPU's time-stamp counter, which trap. The simulated counter counts
-    /// nanoseconds. Returns false if the trap came from any other instruction.
-    fn answer_rdtsc(&mut self, tid: Tid) -> bool {
-        let Process { tracee, clock, .. } = &mut self.process;
-        let registers = tracee.registers(tid);
-        let mut code = [0; 3];
-        tracee.read(registers.rip, &mut code);
-        let registers = match code {
-            [0x0f, 0x31, _] => Registers { rip: registers.rip + 2, ..registers },
-            [0x0f, 0x01, 0xf9] => Registers { rip: registers.rip + 3, rcx: 0, ..registers },
-            _ => return false,
-        };
-        clock.spend(vdso::STEP_NS);
-        tracee.set_registers(tid, &Registers { rax: clock.now_ns & 0xffff_ffff, rdx: clock.now_ns >> 32, ..registers });
-        true
-    }
+/// Emulates the instructions that read the CPU's time-stamp counter, which trap. The simulated counter counts
+/// nanoseconds. Returns false if the trap came from any other instruction.
+fn emulate_rdtsc(kernel: &mut Kernel) -> bool {
+    let now_ns = kernel.clock.now_ns;
+    let registers = Registers { rax: now_ns & 0xffff_ffff, rdx: now_ns >> 32, ..kernel.thread().registers };
+    kernel.thread_mut().registers = match kernel.get::<[u8; 3]>(Address(registers.rip)) {
+        Ok([0x0f, 0x31, _]) => Registers { rip: registers.rip + 2, ..registers },
+        Ok([0x0f, 0x01, 0xf9]) => Registers { rip: registers.rip + 3, rcx: 0, ..registers },
+        _ => return false,
+    };
+    true
 }

@@ -1,92 +1,53 @@
-//! Answers the system call at which the current thread is stopped. Each file has one family of calls.
+//! Answers the system call at which the current thread is stopped.
 //!
-//! A call is in one of four classes:
-//! - It is simulated.
-//! - The real kernel performs it, because it concerns only real files or the process itself.
-//! - It fails as on a kernel that lacks it, because every program that makes it has a fallback.
-//! - It is not known here. That ends the guest.
+//! Each call is a function with the call's name, which is also the name of its page in section 2 of the Linux manual.
+//! `io` has the calls on descriptors and files, and `tasks` those on processes, signals, memory and time. `table` lists
+//! them all, and `arguments` converts the registers to the types of a function's arguments.
 //!
-//! After a system call has waited, its handler runs again from the beginning. A handler must therefore change nothing
-//! until it knows that the call will not wait.
-mod descriptors;
-mod futex;
-mod identity;
-mod paths;
-mod poll;
-mod signals;
-mod sockets;
-mod threads;
-mod time;
-mod transfers;
+//! After a call has waited, its function runs again from the beginning. A function must therefore change nothing until
+//! it knows that the call will not wait, or else record what it has done in the call's `progress`.
+mod arguments;
+mod io;
+mod table;
+mod tasks;
 
 use syscalls::Sysno;
 
+use self::arguments::Arguments;
 use super::{
-    answer::{Answer, TURN_OFF, errno, not_simulated},
-    process::Process,
-    ptrace::arguments,
+    abi::{Answer, Pid, Refused},
+    kernel::{Exchange, Kernel},
+    tracee,
 };
+use crate::SystemCall;
 
-type Args = [u64; 6];
-/// A function that answers one family of calls. It returns `None` for the calls of other families.
-type Family = fn(&mut Process, Sysno, Args) -> Option<Answer>;
-
-/// The families of calls, with the most frequent first.
-const FAMILIES: [Family; 11] = [
-    futex::answer,
-    time::answer,
-    poll::answer,
-    transfers::answer,
-    descriptors::answer,
-    sockets::answer,
-    paths::answer,
-    signals::answer,
-    threads::answer,
-    identity::answer,
-    lacking,
-];
-
-pub fn answer(process: &mut Process) -> Answer {
-    let registers = process.call().registers;
-    let Some(call) = Sysno::new(registers.orig_rax as usize) else {
-        return not_simulated(format!("the system call with the number {}", registers.orig_rax), TURN_OFF);
-    };
-    let answer = FAMILIES.iter().find_map(|family| family(process, call, arguments(&registers)));
-    answer.unwrap_or_else(|| not_simulated(call.name(), TURN_OFF))
+pub struct Request {
+    thread: Pid,
+    call: Option<Sysno>,
+    arguments: Arguments,
 }
 
-pub fn name(number: u64) -> &'static str {
-    Sysno::new(number as usize).map_or("unknown", |call| call.name())
-}
+impl Request {
+    pub fn of(kernel: &Kernel) -> Request {
+        let registers = &kernel.thread().registers;
+        let arguments = Arguments::new(tracee::arguments(registers));
+        Request { thread: kernel.tid, call: Sysno::new(registers.orig_rax as usize), arguments }
+    }
 
-/// Answers the calls that an older kernel, or one in a container, does not have.
-fn lacking(_: &mut Process, call: Sysno, _: Args) -> Option<Answer> {
-    use Sysno::*;
-    match call {
-        clone3
-        | rseq
-        | membarrier
-        | statx
-        | openat2
-        | close_range
-        | fchmodat2
-        | epoll_pwait2
-        | futex_waitv
-        | pidfd_open
-        | io_uring_setup
-        | pkey_alloc
-        | get_mempolicy
-        | set_mempolicy
-        | mbind
-        | sendfile
-        | splice
-        | copy_file_range
-        | preadv2
-        | pwritev2
-        | inotify_init
-        | inotify_init1
-        | landlock_create_ruleset
-        | map_shadow_stack => Some(errno(libc::ENOSYS)),
-        _ => None,
+    pub fn answer(&mut self, kernel: &mut Kernel) -> Answer {
+        kernel.exchange.digest = 0;
+        kernel.exchange.shown.clear();
+        kernel.signal_watch.pending.set(kernel.pending_signals());
+        table::answer(kernel, self.call.ok_or(Refused(libc::ENOSYS))?, &mut self.arguments)
+    }
+
+    pub fn describe(&self, exchange: &Exchange, result: i64) -> SystemCall {
+        SystemCall {
+            thread: self.thread,
+            name: self.call.map_or("unknown", |call| call.name()),
+            arguments: self.arguments.describe(&exchange.shown).into(),
+            result,
+            digest: exchange.digest,
+        }
     }
 }

@@ -1,87 +1,123 @@
-//! The descriptors that an epoll instance watches. See `epoll(7)`.
-use std::{cell::Cell, collections::BTreeMap, rc::Weak};
+//! An epoll instance. See `epoll(7)`.
+//!
+//! As in Linux's `fs/eventpoll.c`, an object that wakes its queue puts its interest on a ready list, and a wait looks
+//! only at that list. So an edge is exactly one wake of the queue.
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, VecDeque},
+    rc::{Rc, Weak},
+};
 
-use libc::epoll_event;
+use super::{File, Object};
+use crate::linux::{
+    abi::{Answer, Errno, Fd, bits_if, ensure},
+    wait::{Events, FAILED, HUNG_UP, READABLE, WaitQueue, Waiter},
+};
 
-use crate::linux::answer::{Answer, errno};
-
-pub trait Pollable {
-    fn readiness(&self) -> Readiness;
-}
-
-#[derive(Debug, Clone, Copy)]
-pub struct Readiness {
-    /// The ready events, as `poll(2)` reports them.
-    pub events: u32,
-    /// A counter for edge-triggered epoll. It grows whenever the kernel would wake a waiter.
-    pub edges: u64,
-}
-
-/// The interest list of an epoll instance, by descriptor. An interest ends when its file is closed.
 #[derive(Default)]
-pub struct Interests {
-    all: BTreeMap<i32, Interest>,
-    /// The descriptor at which the next search for events begins, so that busy descriptors do not hide the others.
-    next: i32,
-    /// Whether this instance's readiness is being computed right now. This flag ends the recursion if epoll instances
-    /// watch each other in a cycle.
-    is_asked: Cell<bool>,
+pub struct Epoll {
+    /// The interests by descriptor. One lasts until its file is closed, which may be after the descriptor is reused.
+    interests: RefCell<BTreeMap<Fd, Vec<Rc<Interest>>>>,
+    ready: RefCell<VecDeque<Weak<Interest>>>,
+    queue: WaitQueue,
 }
 
 struct Interest {
-    file: Weak<dyn Pollable>,
-    wanted: epoll_event,
-    /// The file's edge count when it was last reported.
-    reported: Option<u64>,
+    epoll: Weak<Epoll>,
+    file: Weak<File>,
+    /// The wanted events, and flags such as `EPOLLET`.
+    wanted: Cell<Events>,
+    data: u64,
+    is_listed: Cell<bool>,
 }
 
 impl Interest {
-    fn has(&self, flag: i32) -> bool {
-        self.wanted.events & flag as u32 != 0
+    fn due(&self) -> Events {
+        self.file.upgrade().map_or(0, |file| file.object.events() & self.wanted.get())
     }
 
-    fn due(&self) -> Option<Readiness> {
-        let Readiness { events, edges } = self.file.upgrade()?.readiness();
-        let is_spent = self.has(libc::EPOLLONESHOT) && self.reported.is_some();
-        let is_known = self.has(libc::EPOLLET) && self.reported == Some(edges);
-        let events = events & (self.wanted.events | (libc::EPOLLERR | libc::EPOLLHUP) as u32);
-        (events != 0 && !is_spent && !is_known).then_some(Readiness { events, edges })
+    fn has(&self, flag: i32) -> bool {
+        self.wanted.get() & flag as Events != 0
     }
 }
 
-impl Interests {
-    pub fn control(&mut self, operation: i32, fd: i32, file: Weak<dyn Pollable>, wanted: epoll_event) -> Answer<()> {
-        let is_known = self.all.get(&fd).is_some_and(|interest| interest.file.ptr_eq(&file));
-        match operation {
-            libc::EPOLL_CTL_ADD if is_known => return errno(libc::EEXIST),
-            libc::EPOLL_CTL_MOD | libc::EPOLL_CTL_DEL if !is_known => return errno(libc::ENOENT),
-            libc::EPOLL_CTL_ADD | libc::EPOLL_CTL_MOD => self.all.insert(fd, Interest { file, wanted, reported: None }),
-            libc::EPOLL_CTL_DEL => self.all.remove(&fd),
-            _ => return errno(libc::EINVAL),
-        };
+impl Waiter for Interest {
+    fn wake(self: Rc<Self>) {
+        let Some(epoll) = self.epoll.upgrade() else { return };
+        if !self.is_listed.replace(true) {
+            epoll.ready.borrow_mut().push_back(Rc::downgrade(&self));
+        }
+        epoll.queue.wake(READABLE);
+    }
+}
+
+impl Epoll {
+    pub fn add(self: &Rc<Self>, fd: Fd, file: &Rc<File>, events: Events, data: u64) -> Answer<()> {
+        let queue = file.object.queue().ok_or(Errno(libc::EPERM))?;
+        ensure(!self.is_reached_from(file), libc::ELOOP)?;
+        let file = Rc::downgrade(file);
+        let mut interests = self.interests.borrow_mut();
+        let interests = interests.entry(fd).or_default();
+        interests.retain(|interest| interest.file.strong_count() > 0);
+        ensure(!interests.iter().any(|interest| interest.file.ptr_eq(&file)), libc::EEXIST)?;
+        let wanted = Cell::new(events | FAILED | HUNG_UP);
+        let interest = Rc::new(Interest { epoll: Rc::downgrade(self), file, wanted, data, is_listed: false.into() });
+        queue.add(Rc::downgrade(&interest) as _, interest.wanted.get());
+        interests.push(interest.clone());
+        if interest.due() != 0 {
+            interest.wake();
+        }
         Ok(())
     }
 
-    pub fn take_events(&mut self, max: usize) -> Vec<epoll_event> {
-        let in_turn = self.all.range(self.next..).chain(self.all.range(..self.next));
-        let due: Vec<_> = in_turn.filter_map(|(fd, interest)| Some((*fd, interest.due()?))).take(max).collect();
-        let report = |(fd, Readiness { events, edges })| {
-            let interest = self.all.get_mut(&fd).expect("it was just found");
-            interest.reported = Some(edges);
-            self.next = fd + 1;
-            epoll_event { events, u64: interest.wanted.u64 }
-        };
-        due.into_iter().map(report).collect()
+    pub fn remove(&self, fd: Fd, file: &Rc<File>) -> Answer<()> {
+        ensure(file.object.queue().is_some(), libc::EPERM)?;
+        let mut interests = self.interests.borrow_mut();
+        let interests = interests.entry(fd).or_default();
+        let found = interests.iter().position(|interest| interest.file.as_ptr() == Rc::as_ptr(file));
+        if interests.remove(found.ok_or(Errno(libc::ENOENT))?).is_listed.get() {
+            self.ready.borrow_mut().retain(|interest| interest.strong_count() > 0);
+        }
+        Ok(())
     }
 
-    /// Returns the readiness of the epoll instance itself.
-    pub fn readiness(&self) -> Readiness {
-        if self.is_asked.replace(true) {
-            return Readiness { events: 0, edges: 0 };
+    /// Returns whether the file is this instance, or an instance that watches it, directly or through others.
+    fn is_reached_from(self: &Rc<Self>, file: &File) -> bool {
+        let Some(other) = file.get::<Epoll>() else { return false };
+        let interests = other.interests.borrow();
+        let mut watched = interests.values().flatten().filter_map(|interest| interest.file.upgrade());
+        Rc::ptr_eq(self, &other) || watched.any(|file| self.is_reached_from(&file))
+    }
+
+    /// Returns the events and the data of up to `max` ready files.
+    pub fn take_events(&self, max: usize) -> Vec<(Events, u64)> {
+        let mut events = Vec::new();
+        let mut ready = self.ready.borrow_mut();
+        for _ in 0..ready.len() {
+            if events.len() == max {
+                break;
+            }
+            let Some(interest) = ready.pop_front().and_then(|interest| interest.upgrade()) else { continue };
+            let due = interest.due();
+            interest.is_listed.set(due != 0 && !interest.has(libc::EPOLLET | libc::EPOLLONESHOT));
+            if interest.is_listed.get() {
+                ready.push_back(Rc::downgrade(&interest));
+            }
+            if due != 0 {
+                events.push((due, interest.data));
+                interest.wanted.set(bits_if(!interest.has(libc::EPOLLONESHOT), interest.wanted.get()));
+            }
         }
-        let is_due = self.all.values().any(|interest| interest.due().is_some());
-        let edges = self.all.values().filter_map(|interest| Some(interest.file.upgrade()?.readiness().edges)).sum();
-        self.is_asked.set(false);
-        Readiness { events: if is_due { libc::POLLIN as u32 } else { 0 }, edges }
+        events
+    }
+}
+
+impl Object for Epoll {
+    fn events(&self) -> Events {
+        bits_if(self.ready.borrow().iter().filter_map(Weak::upgrade).any(|interest| interest.due() != 0), READABLE)
+    }
+
+    fn queue(&self) -> Option<&WaitQueue> {
+        Some(&self.queue)
     }
 }

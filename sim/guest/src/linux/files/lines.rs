@@ -1,41 +1,61 @@
 //! Standard output and standard error, as lines.
-use std::{mem, rc::Rc};
+use std::{cell::RefCell, rc::Rc};
 
-use crate::{Machine, Output};
+use super::Object;
+use crate::{
+    Machine, Output,
+    linux::{
+        abi::Answer,
+        wait::{Events, WRITABLE, WaitQueue},
+    },
+};
 
 /// The longest line that is printed in one piece.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
+/// To the guest, this is a pipe that is never full.
 pub struct Lines {
     machine: Rc<dyn Machine>,
     output: Output,
-    line: Vec<u8>,
+    line: RefCell<Vec<u8>>,
+    queue: WaitQueue,
 }
 
 impl Lines {
     pub fn new(machine: Rc<dyn Machine>, output: Output) -> Lines {
-        Lines { machine, output, line: Vec::new() }
+        Lines { machine, output, line: RefCell::default(), queue: WaitQueue::default() }
     }
 
-    pub fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            if *byte != b'\n' {
-                self.line.push(*byte);
-            }
-            if *byte == b'\n' || self.line.len() == LINE_BYTES_MAX {
-                self.print();
-            }
-        }
-    }
-
-    pub fn flush(&mut self) {
-        if !self.line.is_empty() {
+    /// Prints a last line that has no newline.
+    pub fn flush(&self) {
+        if !self.line.borrow().is_empty() {
             self.print();
         }
     }
 
-    fn print(&mut self) {
-        let line = mem::take(&mut self.line);
-        self.machine.print(self.output, String::from_utf8_lossy(&line).trim_end_matches('\r'));
+    fn print(&self) {
+        self.machine.print(self.output, String::from_utf8_lossy(&self.line.take()).trim_end_matches('\r'));
+    }
+}
+
+impl Object for Lines {
+    fn write(&self, bytes: &[u8]) -> Answer<usize> {
+        for byte in bytes {
+            if *byte != b'\n' {
+                self.line.borrow_mut().push(*byte);
+            }
+            if *byte == b'\n' || self.line.borrow().len() == LINE_BYTES_MAX {
+                self.print();
+            }
+        }
+        Ok(bytes.len())
+    }
+
+    fn events(&self) -> Events {
+        WRITABLE
+    }
+
+    fn queue(&self) -> Option<&WaitQueue> {
+        Some(&self.queue)
     }
 }

@@ -1,116 +1,129 @@
-//! Pipes and pairs of sockets, both of whose ends are in the same guest. See `pipe(7)` and `socketpair(2)`.
-use std::{cell::RefCell, collections::VecDeque, rc::Rc};
+//! Pipes, with or without a name. See `pipe(7)` and `fifo(7)`.
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    rc::Rc,
+};
 
-use super::epoll::Readiness;
-use crate::linux::answer::{Answer, errno};
+use super::Object;
+use crate::linux::{
+    abi::{Answer, Flags, bits_if, ensure},
+    wait::{ANY_EVENT, Events, FAILED, HUNG_UP, READABLE, WRITABLE, WaitQueue},
+};
 
-/// The capacity of a pipe, which is Linux's default (see `pipe(7)`).
-const CAPACITY: usize = 64 << 10;
+pub struct Pipe {
+    bytes: RefCell<VecDeque<u8>>,
+    pub capacity: Cell<usize>,
+    readers: Ends,
+    writers: Ends,
+    queue: WaitQueue,
+}
+
+/// Counts the ends of one direction that have ever been opened, and those that have been closed.
+#[derive(Default)]
+struct Ends {
+    opened: Cell<u64>,
+    closed: Cell<u64>,
+}
 
 pub struct PipeEnd {
-    inbound: Option<Rc<RefCell<Pipe>>>,
-    outbound: Option<Rc<RefCell<Pipe>>>,
+    pub pipe: Rc<Pipe>,
+    reads: bool,
+    writes: bool,
+    /// The number of ends of the other direction that were already closed when this one was opened.
+    missed: u64,
 }
 
-#[derive(Default)]
-struct Pipe {
-    bytes: VecDeque<u8>,
-    /// Whether one of the pipe's ends is closed.
-    is_broken: bool,
-    /// The number of writes so far. For edge-triggered epoll, each one is a new event at the read end.
-    writes: u64,
-    /// The number of reads so far. For edge-triggered epoll, each one is a new event at the write end.
-    reads: u64,
-}
-
-impl PipeEnd {
-    /// Creates a pipe, and returns its read end and its write end.
-    pub fn pipe() -> [PipeEnd; 2] {
-        let pipe = Some(Rc::default());
-        [PipeEnd { inbound: pipe.clone(), outbound: None }, PipeEnd { inbound: None, outbound: pipe }]
-    }
-
-    pub fn socket_pair() -> [PipeEnd; 2] {
-        let there = Some(Rc::default());
-        let back = Some(Rc::default());
-        [PipeEnd { inbound: back.clone(), outbound: there.clone() }, PipeEnd { inbound: there, outbound: back }]
-    }
-
-    pub fn is_socket(&self) -> bool {
-        self.inbound.is_some() && self.outbound.is_some()
-    }
-
-    pub fn unread(&self) -> usize {
-        self.inbound.as_ref().map_or(0, |pipe| pipe.borrow().bytes.len())
-    }
-
-    pub fn read(&self, len: usize, is_peek: bool) -> Answer<Vec<u8>> {
-        let Some(pipe) = &self.inbound else { return errno(libc::EBADF) };
-        let mut pipe = pipe.borrow_mut();
-        if pipe.bytes.is_empty() && !pipe.is_broken && len > 0 {
-            return errno(libc::EAGAIN);
-        }
-        let bytes: Vec<_> = pipe.bytes.iter().copied().take(len).collect();
-        if !is_peek {
-            pipe.reads += u64::from(pipe.room() < libc::PIPE_BUF);
-            pipe.bytes.drain(..bytes.len());
-        }
-        Ok(bytes)
-    }
-
-    pub fn write(&self, bytes: &[u8]) -> Answer<usize> {
-        let Some(pipe) = &self.outbound else { return errno(libc::EBADF) };
-        let mut pipe = pipe.borrow_mut();
-        if pipe.is_broken {
-            return errno(libc::EPIPE);
-        }
-        // A write of up to `PIPE_BUF` bytes is never split (see `pipe(7)`).
-        if pipe.room() < bytes.len().min(libc::PIPE_BUF) {
-            return errno(libc::EAGAIN);
-        }
-        let len = bytes.len().min(pipe.room());
-        pipe.bytes.extend(&bytes[..len]);
-        pipe.writes += 1;
-        Ok(len)
-    }
-
-    pub fn shut_down_writes(&self) {
-        self.outbound.iter().for_each(|pipe| pipe.borrow_mut().close());
-    }
-
-    pub fn readiness(&self) -> Readiness {
-        let mut events = 0;
-        let mut edges = 0;
-        let is_broken = |pipe: &Rc<RefCell<Pipe>>| pipe.borrow().is_broken;
-        if let Some(pipe) = self.inbound.as_deref().map(RefCell::borrow) {
-            events |= if pipe.bytes.is_empty() { 0 } else { libc::POLLIN };
-            events |= if pipe.is_broken && self.is_socket() { libc::POLLIN | libc::POLLRDHUP } else { 0 };
-            events |= if pipe.is_broken && self.outbound.as_ref().is_none_or(is_broken) { libc::POLLHUP } else { 0 };
-            edges += pipe.writes;
-        }
-        if let Some(pipe) = self.outbound.as_deref().map(RefCell::borrow) {
-            events |= if pipe.room() < libc::PIPE_BUF { 0 } else { libc::POLLOUT };
-            events |= if pipe.is_broken && !self.is_socket() { libc::POLLERR } else { 0 };
-            edges += pipe.reads;
-        }
-        Readiness { events: events as u32, edges }
+impl Ends {
+    fn is_any_open(&self) -> bool {
+        self.opened.get() > self.closed.get()
     }
 }
 
 impl Pipe {
-    fn room(&self) -> usize {
-        CAPACITY - self.bytes.len()
+    pub fn new() -> Pipe {
+        Pipe {
+            bytes: RefCell::default(),
+            capacity: Cell::new(64 << 10),
+            readers: Ends::default(),
+            writers: Ends::default(),
+            queue: WaitQueue::default(),
+        }
     }
 
-    fn close(&mut self) {
-        self.is_broken = true;
-        self.writes += 1;
-        self.reads += 1;
+    /// Opens an end with the access mode in these flags.
+    pub fn open(self: Rc<Self>, flags: Flags) -> PipeEnd {
+        let reads = !flags.has(libc::O_WRONLY);
+        let writes = flags.has(libc::O_ACCMODE);
+        self.readers.opened.update(|count| count + u64::from(reads));
+        self.writers.opened.update(|count| count + u64::from(writes));
+        self.queue.wake(ANY_EVENT);
+        let missed = if reads { &self.writers } else { &self.readers }.closed.get();
+        PipeEnd { pipe: self, reads, writes, missed }
+    }
+
+    fn room(&self) -> usize {
+        self.capacity.get().saturating_sub(self.bytes.borrow().len())
+    }
+}
+
+impl PipeEnd {
+    /// Returns whether the other end has been open at any time since this one was opened.
+    pub fn has_met_partner(&self) -> bool {
+        let partners = if self.reads { &self.pipe.writers } else { &self.pipe.readers };
+        partners.opened.get() > self.missed
+    }
+
+    /// Returns what a read would, and leaves it in the pipe.
+    pub fn peek(&self, len: usize) -> Answer<Vec<u8>> {
+        let mut bytes = self.pipe.bytes.borrow_mut();
+        ensure(!bytes.is_empty() || !self.pipe.writers.is_any_open() || len == 0, libc::EAGAIN)?;
+        let len = len.min(bytes.len());
+        Ok(bytes.make_contiguous()[..len].to_vec())
+    }
+}
+
+impl Object for PipeEnd {
+    fn read(&self, len: usize) -> Answer<Vec<u8>> {
+        let bytes = self.peek(len)?;
+        if self.pipe.room() < libc::PIPE_BUF {
+            self.pipe.queue.wake(WRITABLE);
+        }
+        self.pipe.bytes.borrow_mut().drain(..bytes.len());
+        Ok(bytes)
+    }
+
+    fn write(&self, bytes: &[u8]) -> Answer<usize> {
+        ensure(self.pipe.readers.is_any_open() || bytes.is_empty(), libc::EPIPE)?;
+        // A write of up to `PIPE_BUF` bytes is never split.
+        ensure(self.pipe.room() >= bytes.len().min(libc::PIPE_BUF), libc::EAGAIN)?;
+        let len = bytes.len().min(self.pipe.room());
+        self.pipe.bytes.borrow_mut().extend(&bytes[..len]);
+        self.pipe.queue.wake(READABLE);
+        Ok(len)
+    }
+
+    fn events(&self) -> Events {
+        let pipe = &self.pipe;
+        bits_if(self.reads && !pipe.bytes.borrow().is_empty(), READABLE)
+            | bits_if(!pipe.writers.is_any_open() && self.has_met_partner(), HUNG_UP)
+            | bits_if(self.writes && pipe.room() >= libc::PIPE_BUF, WRITABLE)
+            | bits_if(!pipe.readers.is_any_open(), FAILED)
+    }
+
+    fn queue(&self) -> Option<&WaitQueue> {
+        Some(&self.pipe.queue)
+    }
+
+    fn unread(&self) -> Answer<usize> {
+        Ok(self.pipe.bytes.borrow().len())
     }
 }
 
 impl Drop for PipeEnd {
     fn drop(&mut self) {
-        self.inbound.iter().chain(&self.outbound).for_each(|pipe| pipe.borrow_mut().close());
+        self.pipe.readers.closed.update(|count| count + u64::from(self.reads));
+        self.pipe.writers.closed.update(|count| count + u64::from(self.writes));
+        self.pipe.queue.wake(ANY_EVENT);
     }
 }

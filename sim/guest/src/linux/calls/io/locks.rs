@@ -1,0 +1,75 @@
+//! Takes and releases locks on files. See `flock(2)` and `fcntl_locking(2)`. Deadlocks are not detected.
+use std::{ops::Range, rc::Rc};
+
+use crate::linux::{
+    abi::{Address, Answer, Errno, Fd, Flags, ensure, field, pack},
+    files::{File, Lock, Locks, Owner},
+    kernel::{Kernel, OnSignal},
+    wait::{ANY_EVENT, Wakeup},
+};
+
+pub fn flock(kernel: &mut Kernel, fd: Fd, operation: Flags) -> Answer<()> {
+    let file = kernel.hold_file(fd)?;
+    let kind = operation.0 & !libc::LOCK_NB;
+    ensure(matches!(kind, libc::LOCK_SH | libc::LOCK_EX | libc::LOCK_UN), libc::EINVAL)?;
+    let locks = kernel.locks_of(&file);
+    let owner = Owner::Flock(Rc::as_ptr(&file));
+    // As in Linux, a lock that is converted is released first.
+    locks.release(owner);
+    let lock = Lock { owner, range: 0..u64::MAX, is_exclusive: kind == libc::LOCK_EX };
+    if kind == libc::LOCK_UN { Ok(()) } else { acquire(kernel, &locks, lock, !operation.has(libc::LOCK_NB)) }
+}
+
+/// Answers a command of `fcntl` whose argument is a `struct flock`.
+pub(super) fn control(kernel: &mut Kernel, fd: Fd, command: i32, address: Address) -> Answer<()> {
+    let file = kernel.hold_file(fd)?;
+    let request: [u8; 32] = kernel.get(address)?;
+    let [kind, whence] = field::<[i16; 2]>(&request, 0)?.map(i32::from);
+    let range = range_of(&file, whence, field(&request, 8)?)?;
+    let owner = if command >= libc::F_OFD_GETLK { Owner::File(Rc::as_ptr(&file)) } else { Owner::Process(kernel.pid) };
+    let lock = Lock { owner, range, is_exclusive: kind == libc::F_WRLCK };
+    let locks = kernel.locks_of(&file);
+    match (command, kind) {
+        (libc::F_GETLK | libc::F_OFD_GETLK, libc::F_RDLCK | libc::F_WRLCK) => {
+            kernel.put_bytes(address, &locks.conflict(&lock).map_or(pack!(libc::F_UNLCK as i16), |held| encode(&held)))
+        }
+        (_, libc::F_RDLCK | libc::F_WRLCK) => {
+            ensure(if lock.is_exclusive { file.is_writable() } else { file.is_readable() }, libc::EBADF)?;
+            acquire(kernel, &locks, lock, matches!(command, libc::F_SETLKW | libc::F_OFD_SETLKW))
+        }
+        (libc::F_SETLK | libc::F_SETLKW | libc::F_OFD_SETLK | libc::F_OFD_SETLKW, libc::F_UNLCK) => {
+            locks.unlock(owner, &lock.range);
+            Ok(())
+        }
+        _ => Err(Errno(libc::EINVAL)),
+    }
+}
+
+fn acquire(kernel: &mut Kernel, locks: &Locks, lock: Lock, waits: bool) -> Answer<()> {
+    if locks.conflict(&lock).is_some() {
+        ensure(waits, libc::EAGAIN)?;
+        return kernel.wait(Wakeup::on(&locks.queue, ANY_EVENT), None, OnSignal::Restart);
+    }
+    locks.take(lock);
+    Ok(())
+}
+
+/// A length of 0 reaches to the end of the file, however large it grows, and a negative one reaches backwards.
+fn range_of(file: &File, whence: i32, [start, len]: [i64; 2]) -> Answer<Range<u64>> {
+    let base = match whence {
+        libc::SEEK_SET => 0,
+        libc::SEEK_CUR => file.offset.get(),
+        libc::SEEK_END => file.inode.size(),
+        _ => return Err(Errno(libc::EINVAL)),
+    };
+    let start = base.checked_add_signed(start).ok_or(Errno(libc::EINVAL))?;
+    let end = if len == 0 { u64::MAX } else { start.checked_add_signed(len).ok_or(Errno(libc::EINVAL))? };
+    Ok(start.min(end)..start.max(end))
+}
+
+fn encode(Lock { owner, range, is_exclusive }: &Lock) -> Vec<u8> {
+    let kind = if *is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
+    let len = if range.end == u64::MAX { 0 } else { range.end - range.start };
+    let pid = if let Owner::Process(pid) = owner { *pid } else { -1 };
+    pack!([kind as i16, libc::SEEK_SET as i16], 0_u32, range.start, len, pid)
+}

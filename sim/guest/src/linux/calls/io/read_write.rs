@@ -1,0 +1,104 @@
+//! Reads, writes and seeks. See `read(2)`, `write(2)`, `pread(2)`, `readv(2)` and `lseek(2)`.
+use super::transfer::{Buffer, Destination, position_in, receive, transmit};
+use crate::linux::{
+    abi::{Address, Answer, Errno, Fd, Flags, ensure},
+    fs::Kind,
+    kernel::Kernel,
+    net::{Packet, Socket},
+};
+
+pub fn read(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize) -> Answer<usize> {
+    read_at(kernel, fd, &Buffer::new(buffer, len), None)
+}
+
+pub fn pread64(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize, offset: i64) -> Answer<usize> {
+    read_at(kernel, fd, &Buffer::new(buffer, len), Some(offset))
+}
+
+pub fn readv(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize) -> Answer<usize> {
+    read_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, None)
+}
+
+pub fn preadv(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize, offset: i64) -> Answer<usize> {
+    read_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, Some(offset))
+}
+
+pub fn preadv2(
+    kernel: &mut Kernel,
+    fd: Fd,
+    vector: Address,
+    count: usize,
+    offset: i64,
+    _high: i64,
+    flags: Flags,
+) -> Answer<usize> {
+    expect_known(flags)?;
+    read_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, (offset != -1).then_some(offset))
+}
+
+pub fn write(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize) -> Answer<usize> {
+    write_at(kernel, fd, &Buffer::new(buffer, len), None)
+}
+
+pub fn pwrite64(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize, offset: i64) -> Answer<usize> {
+    write_at(kernel, fd, &Buffer::new(buffer, len), Some(offset))
+}
+
+pub fn writev(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize) -> Answer<usize> {
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, None)
+}
+
+pub fn pwritev(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize, offset: i64) -> Answer<usize> {
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, Some(offset))
+}
+
+pub fn pwritev2(
+    kernel: &mut Kernel,
+    fd: Fd,
+    vector: Address,
+    count: usize,
+    offset: i64,
+    _high: i64,
+    flags: Flags,
+) -> Answer<usize> {
+    expect_known(flags)?;
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, (offset != -1).then_some(offset))
+}
+
+pub fn lseek(kernel: &mut Kernel, fd: Fd, offset: i64, whence: i32) -> Answer {
+    let file = kernel.file(fd)?;
+    position_in(&file, 0)?;
+    let size = || file.inode.size() as i64;
+    let position = match whence {
+        _ if matches!(file.inode.kind, Kind::Device(_)) => 0,
+        libc::SEEK_DATA | libc::SEEK_HOLE if !(0..size()).contains(&offset) => return Err(Errno(libc::ENXIO)),
+        libc::SEEK_SET | libc::SEEK_DATA => offset,
+        libc::SEEK_CUR => offset.wrapping_add_unsigned(file.offset.get()),
+        libc::SEEK_END => offset.wrapping_add(size()),
+        libc::SEEK_HOLE => size(),
+        _ => return Err(Errno(libc::EINVAL)),
+    };
+    file.offset.set(position_in(&file, position)?.get());
+    Ok(position)
+}
+
+/// Not every file system has the other flags, such as `RWF_NOWAIT`, so programs expect this error.
+fn expect_known(flags: Flags) -> Answer<()> {
+    ensure(!flags.has(!(libc::RWF_HIPRI | libc::RWF_DSYNC | libc::RWF_SYNC)), libc::EOPNOTSUPP)
+}
+
+fn read_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>) -> Answer<usize> {
+    let file = kernel.hold_file(fd)?;
+    let position = offset.map(|offset| position_in(&file, offset)).transpose()?;
+    if buffer.len == 0 && file.get::<Socket>().is_some() {
+        return Ok(0);
+    }
+    let (len, _) = receive(kernel, &file, buffer, position.as_ref().unwrap_or(&file.offset), Flags::NONE)?;
+    Ok(len.min(buffer.len))
+}
+
+fn write_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>) -> Answer<usize> {
+    let file = kernel.hold_file(fd)?;
+    let position = offset.map(|offset| position_in(&file, offset)).transpose()?;
+    transmit(kernel, &Destination::at(&file, position.as_ref().unwrap_or(&file.offset)), buffer, &Packet::default())
+}

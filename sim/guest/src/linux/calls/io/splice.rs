@@ -1,0 +1,112 @@
+//! Copies from one descriptor to another. See `sendfile(2)`, `splice(2)` and `copy_file_range(2)`.
+use std::{cell::Cell, rc::Rc};
+
+use super::transfer::{CHUNK_BYTES, Destination, block, position_in, read_once, write_once};
+use crate::linux::{
+    abi::{Address, Answer, Errno, Fd, Flags, bits_if, ensure},
+    files::{File, PipeEnd, Stored},
+    kernel::Kernel,
+    net::Packet,
+    wait::{READABLE, WRITABLE},
+};
+
+/// A file, and the address of the offset that the call uses and updates in place of the file's own.
+struct End {
+    file: Rc<File>,
+    address: Address,
+    offset: Option<Cell<u64>>,
+}
+
+pub fn sendfile(kernel: &mut Kernel, to: Fd, from: Fd, offset: Address, len: usize) -> Answer<usize> {
+    let from = End::new(kernel, from, offset)?;
+    let to = End::new(kernel, to, Address::NULL)?;
+    ensure(from.file.get::<Stored>().is_some() && !from.file.inode.is_directory(), libc::EINVAL)?;
+    ensure(!to.file.has(libc::O_APPEND), libc::EINVAL)?;
+    copy_all(kernel, &from, &to, len)
+}
+
+pub fn copy_file_range(
+    kernel: &mut Kernel,
+    from: Fd,
+    from_offset: Address,
+    to: Fd,
+    to_offset: Address,
+    len: usize,
+    flags: Flags,
+) -> Answer<usize> {
+    let from = End::new(kernel, from, from_offset)?;
+    let to = End::new(kernel, to, to_offset)?;
+    flags.only(0)?;
+    for End { file, .. } in [&from, &to] {
+        ensure(!file.inode.is_directory(), libc::EISDIR)?;
+        ensure(file.inode.file_type() == libc::S_IFREG, libc::EINVAL)?;
+        ensure(file.inode.contents().is_some(), libc::EXDEV)?;
+    }
+    ensure(!to.file.has(libc::O_APPEND), libc::EBADF)?;
+    let len = from.file.inode.size().saturating_sub(from.position().get()).min(len as u64);
+    let overlaps = from.position().get().abs_diff(to.position().get()) < len;
+    ensure(from.file.inode.number != to.file.inode.number || !overlaps, libc::EINVAL)?;
+    copy_all(kernel, &from, &to, len as usize)
+}
+
+pub fn splice(
+    kernel: &mut Kernel,
+    from: Fd,
+    from_offset: Address,
+    to: Fd,
+    to_offset: Address,
+    len: usize,
+    flags: Flags,
+) -> Answer<usize> {
+    let from = End::new(kernel, from, from_offset)?;
+    let to = End::new(kernel, to, to_offset)?;
+    ensure([&from, &to].iter().any(|end| end.file.get::<PipeEnd>().is_some()), libc::EINVAL)?;
+    ensure(!to.file.has(libc::O_APPEND) && from.file.inode.number != to.file.inode.number, libc::EINVAL)?;
+    copy_once(kernel, &from, &to, len, !flags.has(libc::SPLICE_F_NONBLOCK as i32))
+}
+
+impl End {
+    fn new(kernel: &Kernel, fd: Fd, address: Address) -> Answer<End> {
+        let file = kernel.file(fd)?;
+        let offset = kernel.get_optional(address)?.map(|offset| position_in(&file, offset)).transpose()?;
+        Ok(End { file, address, offset })
+    }
+
+    fn position(&self) -> &Cell<u64> {
+        self.offset.as_ref().unwrap_or(&self.file.offset)
+    }
+}
+
+fn copy_all(kernel: &mut Kernel, from: &End, to: &End, len: usize) -> Answer<usize> {
+    loop {
+        let done = kernel.call().progress;
+        let may_wait = done == 0 || !kernel.is_interrupted();
+        match copy_once(kernel, from, to, len.min(i32::MAX as usize) - done, may_wait) {
+            Ok(0) => return Ok(done),
+            Ok(len) => kernel.call().progress += len,
+            Err(Errno(_)) if done > 0 => return Ok(done),
+            failure => return failure,
+        }
+    }
+}
+
+/// Copies what is there now. Only the bytes that the destination has taken are removed from the source.
+fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: bool) -> Answer<usize> {
+    let flags = Flags(bits_if(!may_wait, libc::MSG_DONTWAIT));
+    ensure(to.file.is_writable(), libc::EBADF)?;
+    let mut bytes = match read_once(kernel, &from.file, len.min(CHUNK_BYTES), from.position(), true) {
+        Err(Errno(libc::EAGAIN)) => return block(kernel, &from.file, READABLE, flags),
+        packet => packet?.bytes,
+    };
+    bytes.truncate(len);
+    if bytes.is_empty() {
+        return Ok(0);
+    }
+    let len = match write_once(kernel, &Destination::at(&to.file, to.position()), Packet { bytes, ..Packet::default() })
+    {
+        Err(Errno(libc::EAGAIN)) => return block(kernel, &to.file, WRITABLE, flags),
+        len => len?,
+    };
+    read_once(kernel, &from.file, len, from.position(), false)?;
+    [from, to].iter().try_for_each(|end| kernel.put_optional(end.address, end.position().get())).and(Ok(len))
+}

@@ -1,0 +1,78 @@
+//! Changes the size of files, and syncs them. See `truncate(2)`, `fallocate(2)`, `fsync(2)`, `sync(2)`,
+//! `sync_file_range(2)`, `posix_fadvise(2)` and `readahead(2)`.
+use super::transfer::position_in;
+use crate::linux::{
+    abi::{Address, Answer, Errno, Fd, Flags, ensure},
+    fs::{Kind, WRITE},
+    kernel::Kernel,
+};
+
+/// The duration of a sync. It has no other effect, because no fault destroys the files of a guest.
+const SYNC_NS: u64 = 500_000;
+
+pub fn truncate(kernel: &mut Kernel, path: Address, size: i64) -> Answer<()> {
+    ensure(size >= 0, libc::EINVAL)?;
+    let (inode, path) = kernel.inode_at(Fd::CWD, path, Flags::NONE)?;
+    ensure(!inode.is_directory(), libc::EISDIR)?;
+    kernel.user().may(WRITE, &inode)?;
+    kernel.truncate(&inode, &path, size as u64)
+}
+
+pub fn ftruncate(kernel: &mut Kernel, fd: Fd, size: i64) -> Answer<()> {
+    let file = kernel.file(fd)?;
+    ensure(size >= 0 && file.is_writable(), libc::EINVAL)?;
+    kernel.truncate(&file.inode, &file.path, size as u64)
+}
+
+pub fn fallocate(kernel: &mut Kernel, fd: Fd, mode: Flags, offset: i64, len: i64) -> Answer<()> {
+    let file = kernel.file(fd)?;
+    ensure(offset >= 0 && len > 0, libc::EINVAL)?;
+    let zeroing = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE;
+    ensure(
+        !mode.has(!(libc::FALLOC_FL_KEEP_SIZE | zeroing)) && mode.0 != libc::FALLOC_FL_PUNCH_HOLE,
+        libc::EOPNOTSUPP,
+    )?;
+    ensure(file.is_writable(), libc::EBADF)?;
+    position_in(&file, offset)?;
+    let contents = file.inode.contents().ok_or(Errno(libc::ENODEV))?;
+    let end = offset.checked_add(len).ok_or(Errno(libc::EFBIG))? as u64;
+    if mode.has(zeroing) {
+        contents.punch_hole(offset, len)?;
+    }
+    let size = if mode.has(libc::FALLOC_FL_KEEP_SIZE) { contents.size() } else { contents.size().max(end) };
+    kernel.truncate(&file.inode, &file.path, size)
+}
+
+pub fn fsync(kernel: &mut Kernel, fd: Fd) -> Answer {
+    ensure(matches!(kernel.hold_file(fd)?.inode.kind, Kind::Regular(_) | Kind::Directory(_)), libc::EINVAL)?;
+    sync(kernel)
+}
+
+pub fn fdatasync(kernel: &mut Kernel, fd: Fd) -> Answer {
+    fsync(kernel, fd)
+}
+
+pub fn syncfs(kernel: &mut Kernel, fd: Fd) -> Answer {
+    kernel.hold_file(fd)?;
+    sync(kernel)
+}
+
+pub fn sync(kernel: &mut Kernel) -> Answer {
+    kernel.take_time(SYNC_NS)
+}
+
+/// This call makes nothing durable, so it takes no time.
+pub fn sync_file_range(kernel: &mut Kernel, fd: Fd, offset: i64, len: i64, flags: Flags) -> Answer<()> {
+    position_in(&*kernel.file(fd)?, offset)?;
+    flags.only(0b111).and(ensure(len >= 0, libc::EINVAL))
+}
+
+pub fn fadvise64(kernel: &mut Kernel, fd: Fd, _offset: i64, len: i64, advice: i32) -> Answer<()> {
+    position_in(&*kernel.file(fd)?, 0)?;
+    ensure(len >= 0 && (libc::POSIX_FADV_NORMAL..=libc::POSIX_FADV_NOREUSE).contains(&advice), libc::EINVAL)
+}
+
+pub fn readahead(kernel: &mut Kernel, fd: Fd, _offset: i64, _len: usize) -> Answer<()> {
+    let file = kernel.file(fd)?;
+    ensure(file.is_readable(), libc::EBADF).and(ensure(file.inode.contents().is_some(), libc::EINVAL))
+}

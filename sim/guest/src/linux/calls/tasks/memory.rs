@@ -1,0 +1,69 @@
+//! Maps files into memory. See `mmap(2)`, `msync(2)`, `mincore(2)`, `mlock(2)` and `membarrier(2)`.
+//!
+//! The host's kernel answers the other calls on memory, and every `mmap` without a file. A machine has no swap space,
+//! so all pages count as resident and locked.
+use crate::linux::{
+    abi::{Address, Answer, Errno, Fd, Flags, ensure},
+    fs::{Device, Kind},
+    kernel::Kernel,
+};
+
+const PAGE_BYTES: usize = 4096;
+
+pub fn mmap(
+    kernel: &mut Kernel,
+    address: Address,
+    len: usize,
+    protection: Flags,
+    flags: Flags,
+    fd: Fd,
+    offset: i64,
+) -> Answer {
+    let file = kernel.file(fd)?;
+    ensure(file.is_readable(), libc::EACCES)?;
+    let args = |flags: i32| [address.0, len as u64, protection.0 as u64, flags as u64, u64::MAX, offset as u64];
+    let tracee = &kernel.process().image.tracee;
+    match &file.inode.kind {
+        Kind::Regular(contents) => {
+            tracee.map(kernel.thread().real, &*contents.real()?, file.is_writable(), args(flags.0))
+        }
+        Kind::Device(Device::Zero) => {
+            tracee.inject(kernel.thread().real, libc::SYS_mmap, args(flags.0 | libc::MAP_ANONYMOUS))
+        }
+        _ => Err(Errno(libc::ENODEV)),
+    }
+}
+
+/// The host only checks the arguments, because a file that a guest can write is in memory.
+pub fn msync(kernel: &mut Kernel, address: Address, len: usize, flags: Flags) -> Answer {
+    let args = [address.0, len as u64, flags.0 as u64, 0, 0, 0];
+    kernel.process().image.tracee.inject(kernel.thread().real, libc::SYS_msync, args)
+}
+
+pub fn mincore(kernel: &mut Kernel, address: Address, len: usize, result: Address) -> Answer<()> {
+    ensure(len <= isize::MAX as usize, libc::ENOMEM)?;
+    msync(kernel, address, len, Flags(libc::MS_ASYNC))?;
+    kernel.put_bytes(result, &vec![1; len.div_ceil(PAGE_BYTES)])
+}
+
+pub fn mlock(kernel: &mut Kernel, address: Address, len: usize) -> Answer {
+    msync(kernel, Address(address.0 - address.0 % PAGE_BYTES as u64), len, Flags(libc::MS_ASYNC))
+}
+
+pub fn munlock(kernel: &mut Kernel, address: Address, len: usize) -> Answer {
+    mlock(kernel, address, len)
+}
+
+pub fn mlockall(_: &mut Kernel, flags: Flags) -> Answer<()> {
+    ensure(flags.has(libc::MCL_CURRENT | libc::MCL_FUTURE), libc::EINVAL)
+}
+
+pub fn munlockall(_: &mut Kernel) -> Answer<()> {
+    Ok(())
+}
+
+/// All other threads are stopped, which is the strongest barrier.
+pub fn membarrier(_: &mut Kernel, command: Flags) -> Answer {
+    const COMMANDS: i32 = 0x7f;
+    Ok(if command.only(COMMANDS)?.0 == libc::MEMBARRIER_CMD_QUERY { COMMANDS.into() } else { 0 })
+}

@@ -1,0 +1,159 @@
+//! Finds, adds and removes the names in a directory. A file of the host gets its inode when it is first looked up.
+use std::{
+    ffi::OsStr,
+    fs, io, iter,
+    os::unix::{
+        ffi::{OsStrExt, OsStringExt},
+        fs::MetadataExt,
+    },
+    path::Path,
+    sync::Arc,
+};
+
+use super::{
+    Disk,
+    contents::Contents,
+    inode::{Credentials, Device, Directory, EXECUTE, Inode, Kind, Source, Status, WRITE},
+};
+use crate::linux::abi::{Answer, Errno, ensure};
+
+/// A name in a directory, and the file that has this name, if any.
+pub struct Entry {
+    pub directory: Arc<Inode>,
+    pub name: Vec<u8>,
+    pub inode: Option<Arc<Inode>>,
+    /// Whether the path ended with a slash, so that it can only name a directory.
+    pub has_slash: bool,
+}
+
+/// Appends a name to the absolute path of a directory.
+pub fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
+    [directory.strip_suffix(b"/").unwrap_or(directory), b"/", name].concat()
+}
+
+impl Entry {
+    pub fn existing(&self) -> Answer<Arc<Inode>> {
+        let inode = self.inode.clone().ok_or(Errno(libc::ENOENT))?;
+        ensure(!self.has_slash || inode.is_directory(), libc::ENOTDIR).and(Ok(inode))
+    }
+
+    pub fn path(&self) -> Vec<u8> {
+        match &self.inode {
+            Some(inode) if inode.is_directory() => inode.path(),
+            _ => join(&self.directory.path(), &self.name),
+        }
+    }
+
+    /// Returns whether the name is `.` or `..`, or the path was `/`.
+    pub fn is_dots(&self) -> bool {
+        matches!(&self.name[..], b"." | b"..")
+    }
+
+    /// Fails unless this user may create, replace or remove the entry.
+    pub fn may_be_changed_by(&self, user: &Credentials) -> Answer<()> {
+        ensure(!self.directory.is_generated(), libc::EACCES)?;
+        ensure(self.directory.status().links > 0, libc::ENOENT)?;
+        user.may(WRITE | EXECUTE, &self.directory)?;
+        let is_sticky = self.directory.status().mode & libc::S_ISVTX != 0 && !user.owns(&self.directory);
+        ensure(!is_sticky || self.inode.as_ref().is_none_or(|inode| user.owns(inode)), libc::EPERM)
+    }
+
+    /// Gives the name to another file, or removes it.
+    pub fn set(&self, inode: Option<Arc<Inode>>, wall_ns: u64) {
+        self.directory.touch(wall_ns);
+        let changed = self.directory.status().changed;
+        inode.iter().chain(&self.inode).for_each(|inode| inode.status.lock().changed = changed);
+        self.directory.set_entry(&self.name, inode);
+    }
+}
+
+impl Inode {
+    /// Returns this directory and each one above it.
+    pub fn ancestors(self: &Arc<Self>) -> impl Iterator<Item = Arc<Inode>> + use<> {
+        iter::successors(Some(self.clone()), |inode| inode.directory().ok()?.parent.upgrade())
+    }
+
+    /// Returns the absolute path of this directory.
+    pub fn path(self: &Arc<Self>) -> Vec<u8> {
+        let names: Vec<_> = self.ancestors().filter_map(|inode| Some(inode.directory().ok()?.name.clone())).collect();
+        names.iter().rev().fold(Vec::new(), |path, name| join(&path, name))
+    }
+
+    pub fn is_generated(&self) -> bool {
+        self.directory().is_ok_and(|directory| matches!(directory.source, Source::Generated { .. }))
+    }
+
+    pub(super) fn set_entry(self: &Arc<Self>, name: &[u8], inode: Option<Arc<Inode>>) {
+        if let Some(inode) = &inode {
+            inode.attach(self, name);
+        }
+        let mut directory = self.directory().expect("only directories have entries");
+        let before = match (&inode, &directory.source) {
+            (None, Source::None) => directory.entries.remove(name),
+            _ => directory.entries.insert(name.to_vec(), inode),
+        };
+        if let Some(Some(before)) = before {
+            before.status.lock().links -= 1;
+        }
+    }
+
+    /// Records that this file has got a name.
+    pub(super) fn attach(&self, parent: &Arc<Inode>, name: &[u8]) {
+        self.status.lock().links += 1;
+        if let Ok(mut directory) = self.directory() {
+            directory.parent = Arc::downgrade(parent);
+            directory.name = name.to_vec();
+        }
+    }
+}
+
+impl Disk {
+    pub(super) fn find(&self, parent: &Arc<Inode>, name: &[u8]) -> Answer<Option<Arc<Inode>>> {
+        let directory = parent.directory()?;
+        let path = match (directory.entries.get(name), &directory.source) {
+            (None, Source::Host(path)) => path.join(OsStr::from_bytes(name)),
+            (known, _) => return Ok(known.cloned().flatten()),
+        };
+        drop(directory);
+        match self.import(parent, &path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            inode => Ok(Some(inode?)),
+        }
+    }
+
+    /// Makes a file of the host an entry of this directory.
+    pub(super) fn import(&self, parent: &Arc<Inode>, path: &Path) -> io::Result<Arc<Inode>> {
+        let metadata = fs::symlink_metadata(path)?;
+        let kind = match metadata.mode() & libc::S_IFMT {
+            libc::S_IFREG => Kind::Regular(Contents::of_host(self, path.to_owned())),
+            libc::S_IFDIR => {
+                Kind::Directory(Directory { source: Source::Host(path.into()), ..Directory::default() }.into())
+            }
+            libc::S_IFLNK => Kind::Link { target: fs::read_link(path)?.into_os_string().into_vec(), file: None },
+            libc::S_IFIFO | libc::S_IFSOCK => Kind::Object,
+            _ => Kind::Device(Device::Unknown),
+        };
+        // A regular file keeps its time, because Python and Java compare it with the time in their caches.
+        let time = if metadata.is_file() { [metadata.mtime(), metadata.mtime_nsec()] } else { self.installed };
+        let inode = self.add_inode(kind, Status::new(metadata.mode(), self.owner, time));
+        parent.set_entry(path.file_name().unwrap_or_default().as_bytes(), Some(inode.clone()));
+        if metadata.is_symlink()
+            && let Ok(target) = fs::canonicalize(path)
+        {
+            self.expose(target.as_os_str().as_bytes());
+        }
+        Ok(inode)
+    }
+
+    /// Returns the names that a directory may have. Those that the guest has removed are among them.
+    pub(super) fn candidates(directory: &Inode) -> Answer<Vec<Vec<u8>>> {
+        let directory = directory.directory()?;
+        let mut names: Vec<_> = directory.entries.keys().cloned().collect();
+        if let Source::Host(path) = &directory.source {
+            for entry in fs::read_dir(path)? {
+                names.push(entry?.file_name().into_vec());
+            }
+        }
+        Ok(names)
+    }
+}

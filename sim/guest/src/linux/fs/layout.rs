@@ -1,0 +1,167 @@
+//! The files that a machine has in place of the host's: its home, its temporary directories, `/dev`, and its names and
+//! users in `/etc`.
+use std::{
+    ffi::OsStr,
+    fs, io,
+    net::Ipv4Addr,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::Path,
+    sync::Arc,
+};
+
+use super::{
+    Disk,
+    contents::Contents,
+    inode::{Device, Directory, Inode, Kind, Source, Status},
+};
+use crate::{
+    HOME, Installation, Machine, User,
+    linux::{abi::Answer, clock::TimeFormat},
+};
+
+/// The user and group id of [`User::Guest`].
+const GUEST_ID: u32 = 1000;
+const NOBODY_ID: u32 = 65_534;
+/// The directories that begin empty, and that all users may write.
+const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
+const DEVICES: [(&str, Device); 7] = [
+    ("/dev/null", Device::Null),
+    ("/dev/zero", Device::Zero),
+    ("/dev/full", Device::Full),
+    ("/dev/random", Device::Random),
+    ("/dev/urandom", Device::Random),
+    ("/dev/tty", Device::Terminal),
+    ("/dev/ptmx", Device::Unknown),
+];
+const LINKS: [(&str, &str); 4] = [
+    ("/dev/fd", "/proc/self/fd"),
+    ("/dev/stdin", "/proc/self/fd/0"),
+    ("/dev/stdout", "/proc/self/fd/1"),
+    ("/dev/stderr", "/proc/self/fd/2"),
+];
+
+fn directory(source: Source) -> Kind {
+    Kind::Directory(Directory { source, ..Directory::default() }.into())
+}
+
+impl Disk {
+    /// # Errors
+    /// Fails if one of the installation's files cannot be read.
+    pub fn new(installation: &Installation) -> io::Result<Disk> {
+        const ROOT_INODE: u64 = 2;
+        let owner = if installation.user == User::Root { 0 } else { GUEST_ID };
+        let installed = TimeFormat::Timespec.encode(installation.wall.as_nanos() as u64);
+        let status = Status { links: 1, ..Status::new(libc::S_IFDIR | 0o755, owner, installed) };
+        let disk = Disk {
+            root: Inode::new(ROOT_INODE, directory(Source::Host("/".into())), status),
+            owner,
+            installed,
+            seed: installation.seed,
+            inodes: Arc::new((ROOT_INODE + 1).into()),
+            used_bytes: Arc::default(),
+        };
+        for path in [HOME, "/machine/.temporary", "/dev"] {
+            disk.install(path.as_ref(), directory(Source::None), libc::S_IFDIR | 0o755);
+        }
+        for path in TEMPORARY {
+            disk.install(path.as_ref(), directory(Source::None), libc::S_IFDIR | 0o1777).status.lock().uid = 0;
+        }
+        for path in ["/proc", "/sys"] {
+            disk.install(path.as_ref(), directory(Source::Generated { _parent: None }), libc::S_IFDIR | 0o555);
+        }
+        for (path, device) in DEVICES {
+            disk.install(path.as_ref(), Kind::Device(device), libc::S_IFCHR | 0o666);
+        }
+        for (path, target) in LINKS {
+            disk.install(path.as_ref(), Kind::Link { target: target.into(), file: None }, libc::S_IFLNK | 0o777);
+        }
+        for file in &installation.files {
+            let copied = fs::canonicalize(file).and_then(|real| {
+                let name = file.file_name().or(real.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+                disk.copy(&real, &Path::new(HOME).join(name))
+            });
+            copied.map_err(|error| io::Error::new(error.kind(), format!("cannot copy {}: {error}", file.display())))?;
+        }
+        Ok(disk)
+    }
+
+    /// Writes the files in `/etc` that describe the machine, as a container's runtime does at each start.
+    pub(in crate::linux) fn configure(&self, machine: &dyn Machine, name_server: Ipv4Addr) -> Answer<()> {
+        let hosts: String = machine.hosts().iter().map(|(name, address)| format!("{address} {name}\n")).collect();
+        let files = [
+            ("/etc/hosts", format!("127.0.0.1 localhost\n{hosts}")),
+            ("/etc/hostname", format!("{}\n", machine.name())),
+            ("/etc/machine-id", format!("{:032x}\n", self.seed)),
+            ("/etc/resolv.conf", format!("nameserver {name_server}\n")),
+            ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n".to_owned()),
+            (
+                "/etc/passwd",
+                system_accounts("/etc/passwd") + &format!("guest:x:{GUEST_ID}:{GUEST_ID}::{HOME}:/bin/sh\n"),
+            ),
+            ("/etc/group", system_accounts("/etc/group") + &format!("guest:x:{GUEST_ID}:\n")),
+        ];
+        for (path, text) in files {
+            let contents = Contents::empty(self, path.as_bytes())?;
+            contents.write(0, text.as_bytes())?;
+            self.install(path.as_ref(), Kind::Regular(contents), libc::S_IFREG | 0o644);
+        }
+        Ok(())
+    }
+
+    /// Lets the guest see the host's temporary files that this text names. For `--config=/tmp/app/a.yaml`, that is the
+    /// whole of `/tmp/app`.
+    pub(in crate::linux) fn expose(&self, text: &[u8]) {
+        let starts = (0..text.len()).filter(|at| *at == 0 || !text[at - 1].is_ascii_alphanumeric());
+        for (start, temporary) in starts.flat_map(|start| TEMPORARY.map(|temporary| (start, temporary))) {
+            let Some([b'/', rest @ ..]) = text[start..].strip_prefix(temporary.as_bytes()) else { continue };
+            let rest = rest.split(|byte| *byte == b'/').next().unwrap_or_default();
+            // A character such as a space or a colon may end the name, or be a part of it.
+            let ends =
+                (1..=rest.len()).filter(|end| rest.get(*end).is_none_or(|byte| b" \t\n:,;'\")|&<>".contains(byte)));
+            let parent = self.directory_at(temporary.as_ref());
+            for name in ends.map(|end| &rest[..end]).filter(|name| !matches!(*name, b"." | b"..")) {
+                if let Ok(None) = self.find(&parent, name) {
+                    // The host need not have the file, because the guest may be about to create it.
+                    let _ = self.import(&parent, &Path::new(temporary).join(OsStr::from_bytes(name)));
+                }
+            }
+        }
+    }
+
+    fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let metadata = fs::metadata(from)?;
+        if metadata.is_file() {
+            let contents = Contents::of_host(self, from.to_owned());
+            contents.real()?;
+            self.install(to, Kind::Regular(contents), metadata.mode());
+            return Ok(());
+        }
+        self.install(to, directory(Source::None), libc::S_IFDIR | 0o755);
+        let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+        names.sort();
+        names.iter().try_for_each(|name| self.copy(&from.join(name), &to.join(name)))
+    }
+
+    fn install(&self, path: &Path, kind: Kind, mode: u32) -> Arc<Inode> {
+        let inode = self.add_inode(kind, Status::new(mode, self.owner, self.installed));
+        let parent = self.directory_at(path.parent().expect("the root is never installed"));
+        parent.set_entry(path.file_name().unwrap_or_default().as_bytes(), Some(inode.clone()));
+        inode
+    }
+
+    /// Returns the directory with this absolute path, and creates it if there is none.
+    pub(in crate::linux) fn directory_at(&self, path: &Path) -> Arc<Inode> {
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else { return self.root.clone() };
+        match self.find(&self.directory_at(parent), name.as_bytes()) {
+            Ok(Some(inode)) if inode.is_directory() => inode,
+            _ => self.install(path, directory(Source::None), libc::S_IFDIR | 0o755),
+        }
+    }
+}
+
+/// Returns the lines of the host's `passwd(5)` or `group(5)` that belong to the system and its packages.
+fn system_accounts(path: &str) -> String {
+    let id = |line: &str| line.split(':').nth(2)?.parse::<u32>().ok();
+    let text = fs::read_to_string(path).unwrap_or_default();
+    text.lines().filter(|line| matches!(id(line), Some(..GUEST_ID | NOBODY_ID))).flat_map(|line| [line, "\n"]).collect()
+}

@@ -1,0 +1,55 @@
+//! The files of a machine: a copy-on-write view of the host's files.
+//!
+//! Directories, owners and times exist only here, so they are the same in every run. The contents of a regular file are
+//! a real file, which a process can map or execute. It is the host's file until the guest opens it for writing, and
+//! from then on a memory file without a name. So a guest never changes the host, and a run leaves nothing behind.
+//!
+//! `inode` is a file of any type, and `contents` has the bytes of a regular one. `directory` finds, adds and removes
+//! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's.
+mod contents;
+mod directory;
+mod inode;
+mod layout;
+mod resolve;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+pub use self::{
+    contents::{Contents, DISK_BYTES, memory_file},
+    directory::Entry,
+    inode::{Credentials, Device, EXECUTE, Ids, Inode, Kind, READ, Status, Time, WRITE},
+    resolve::{Follow, Generated, Generator, Resolver},
+};
+use super::clock::TimeFormat;
+
+/// The files of one machine. Clones refer to the same files.
+#[derive(Clone)]
+pub struct Disk {
+    pub(super) root: Arc<Inode>,
+    /// The user and group id of the machine's user, who owns the host's files.
+    pub(super) owner: u32,
+    /// The time of the host's directories, whose real times change too often.
+    installed: Time,
+    seed: u64,
+    inodes: Arc<AtomicU64>,
+    used_bytes: Arc<AtomicU64>,
+}
+
+impl Disk {
+    /// Creates a file that is not yet in any directory.
+    pub(super) fn create(&self, kind: Kind, mode: u32, creator: &Credentials, wall_ns: u64) -> Arc<Inode> {
+        let time = TimeFormat::Timespec.encode(wall_ns);
+        self.add_inode(kind, Status { gid: creator.gid.effective, ..Status::new(mode, creator.uid.effective, time) })
+    }
+
+    fn add_inode(&self, kind: Kind, status: Status) -> Arc<Inode> {
+        Inode::new(self.inodes.fetch_add(1, Relaxed), kind, status)
+    }
+
+    pub(super) fn free_bytes(&self) -> u64 {
+        DISK_BYTES.saturating_sub(self.used_bytes.load(Relaxed))
+    }
+}

@@ -1,0 +1,249 @@
+//! The state of a running machine, and the operations that several system calls share.
+//!
+//! `process` and `thread` hold the state of each, `lifecycle` creates and ends them, and `exec` loads programs.
+//! `memory` accesses the current process's memory, and `open` its paths and descriptors. `signals` sends signals, and
+//! `handlers` runs their handlers. `futex` and `timers` wake threads. `proc` generates `/proc` and `/sys`.
+mod exec;
+mod futex;
+mod handlers;
+mod lifecycle;
+mod memory;
+mod open;
+mod pending;
+mod proc;
+mod process;
+mod signals;
+mod thread;
+mod timers;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    os::unix::ffi::OsStrExt,
+    rc::{Rc, Weak},
+    sync::Arc,
+};
+
+use rand_xoshiro::{
+    Xoshiro256PlusPlus,
+    rand_core::{RngCore, SeedableRng},
+};
+
+use self::futex::Futexes;
+pub use self::{
+    exec::Invocation,
+    futex::{ALL_BITS, Scope},
+    lifecycle::CloneArgs,
+    memory::Exchange,
+    pending::{SIGNAL_MAX, SigInfo, SignalFd, SignalSet, SignalWatch, UNBLOCKABLE, bit},
+    proc::{CORES, MEMORY_BYTES, RELEASE},
+    process::{Action, Change, Identity, Limit, PidFd, Process, Settings, SignalTimer, TimerId, Zombie},
+    thread::{AltStack, Call, OnSignal, Thread},
+};
+use super::{
+    abi::{Answer, Errno, Fd, Flags, Halt, Pid, Refused},
+    clock::Clock,
+    files::{Inotify, Lines, Locks, Pipe, Timer},
+    fs::{Credentials, Device, Disk, Follow, Inode, Kind, memory_file},
+    net::{NAME_SERVER, Network},
+    tracee::{Vdso, check_host, prepare_host},
+};
+use crate::{Command, Control, Error, Exit, HOME, Machine, Output};
+
+/// The parent of the first process and of all orphans. It is no real process, and reaps its children at once.
+pub const INIT: Pid = 1;
+
+/// The environment variables that every guest has, unless its command says otherwise.
+const VARIABLES: [(&str, &str); 8] = [
+    ("PATH", "/usr/local/bin:/usr/bin:/bin"),
+    ("HOME", HOME),
+    ("TMPDIR", "/machine/.temporary"),
+    ("TZ", "UTC"),
+    ("LANG", "C.UTF-8"),
+    // Compiled files would be lost at the end of the run, and each would keep a file of the host open until then.
+    ("PYTHONDONTWRITEBYTECODE", "1"),
+    ("PYTHONUNBUFFERED", "1"),
+    // Otherwise OpenSSL and its forks would get random numbers from the instructions `rdrand` and `rdseed`.
+    ("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000"),
+];
+
+pub struct Kernel {
+    pub machine: Rc<dyn Machine>,
+    pub control: Control,
+    pub disk: Disk,
+    pub network: Rc<Network>,
+    pub vdso: Rc<Vdso>,
+    pub clock: Clock,
+    random: Xoshiro256PlusPlus,
+
+    pub processes: BTreeMap<Pid, Box<Process>>,
+    /// The processes that have ended and that their parents have not yet waited for.
+    pub zombies: BTreeMap<Pid, Zombie>,
+    /// The process that the command has started.
+    pub first: Pid,
+    /// How that process has ended, which ends the machine.
+    pub exit: Option<Exit>,
+    last_id: Pid,
+    /// The process and the thread whose call is being answered.
+    pub pid: Pid,
+    pub tid: Pid,
+    pub exchange: Exchange,
+
+    futexes: Futexes,
+    pub signal_watch: Rc<SignalWatch>,
+    pub timer_files: Vec<Weak<Timer>>,
+    pub watchers: Vec<Weak<Inotify>>,
+    /// The open pipes and the locks, by the number of their inode.
+    pipes: BTreeMap<u64, Weak<Pipe>>,
+    locks: BTreeMap<u64, Weak<Locks>>,
+    /// The segments of `shmget(2)`, by their ids.
+    pub segments: BTreeMap<i32, Segment>,
+    /// Standard output and standard error.
+    pub outputs: [Rc<Lines>; 2],
+}
+
+pub struct Segment {
+    pub key: i32,
+    pub inode: Arc<Inode>,
+    pub creator: Pid,
+    /// Whether the segment ends as soon as no process has it attached.
+    pub is_removed: bool,
+}
+
+impl Kernel {
+    /// Starts a machine with its first process.
+    pub fn boot(
+        command: &Command,
+        disk: Disk,
+        machine: Rc<dyn Machine>,
+        control: Control,
+        seed: u64,
+    ) -> Result<Kernel, Error> {
+        prepare_host();
+        let vdso = memory_file(b"[vdso]").and_then(Vdso::new).map_err(|error| Error::Host(error.to_string()))?;
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let first = 1_000 + (random.next_u32() % 30_000) as Pid;
+        let mut kernel = Kernel {
+            network: Network::new(machine.clone(), random.next_u32()),
+            outputs: [Output::Stdout, Output::Stderr].map(|output| Rc::new(Lines::new(machine.clone(), output))),
+            machine,
+            control,
+            disk,
+            vdso: Rc::new(vdso),
+            clock: Clock::default(),
+            random,
+            processes: BTreeMap::new(),
+            zombies: BTreeMap::new(),
+            first,
+            exit: None,
+            last_id: first,
+            pid: first,
+            tid: first,
+            exchange: Exchange::default(),
+            futexes: Futexes::default(),
+            signal_watch: Rc::default(),
+            timer_files: Vec::new(),
+            watchers: Vec::new(),
+            pipes: BTreeMap::new(),
+            locks: BTreeMap::new(),
+            segments: BTreeMap::new(),
+        };
+        kernel.clock.follow(&*kernel.machine);
+        match kernel.start_first_process(command) {
+            Ok(()) => Ok(kernel),
+            Err(Halt::Broken(error)) => Err(*error),
+            Err(Refused(libc::ENOEXEC)) => {
+                Err(Error::Start("it is a program with 32 bits; build it for x86-64".into()))
+            }
+            Err(Errno(number) | Refused(number)) => {
+                check_host()?;
+                Err(Error::Start(format!("{}: {}", command.program.display(), io::Error::from_raw_os_error(number))))
+            }
+            Err(Halt::Wait) => unreachable!("a start never waits"),
+        }
+    }
+
+    fn start_first_process(&mut self, command: &Command) -> Answer<()> {
+        self.disk.configure(&*self.machine, *NAME_SERVER.ip())?;
+        let path = command.program.as_os_str().as_bytes();
+        let args: Vec<_> =
+            [path].into_iter().chain(command.args.iter().map(|arg| arg.as_bytes())).map(Vec::from).collect();
+        let mut env = BTreeMap::from(VARIABLES.map(|(name, value)| (name.as_bytes(), value.as_bytes())));
+        env.extend(command.env.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())));
+        let env: Vec<_> = env.into_iter().map(|(name, value)| [name, b"=", value].concat()).collect();
+        args.iter().chain(&env).for_each(|text| self.disk.expose(text));
+        let settings = Settings::new(Credentials::of(self.disk.owner), self.disk.directory_at(HOME.as_ref()));
+        let entry = self.resolver_for(&settings).resolve(&settings.directory, path, Follow::Always)?;
+        let (image, thread) = self.load(Invocation { entry, path: path.to_vec(), args, env }, &settings)?;
+        let identity = Identity { pid: self.first, parent: INIT, group: self.first, session: INIT };
+        self.processes.insert(self.first, Process::new(identity, image, settings, thread, self.clock.now_ns));
+        self.open(Fd::CWD, b"/dev/null", Flags::NONE, 0)?;
+        for output in [Output::Stdout, Output::Stderr] {
+            let inode = self.create_inode(Kind::Device(Device::Output(output)), libc::S_IFIFO | 0o666);
+            let file = self.open_inode(&inode, format!("pipe:[{}]", inode.number).into(), Flags(libc::O_WRONLY))?;
+            self.install(file, Flags::NONE)?;
+        }
+        Ok(())
+    }
+
+    pub fn process(&self) -> &Process {
+        &self.processes[&self.pid]
+    }
+
+    pub fn process_mut(&mut self) -> &mut Process {
+        self.processes.get_mut(&self.pid).expect("the current process lives")
+    }
+
+    pub fn thread(&self) -> &Thread {
+        &self.process().threads[&self.tid]
+    }
+
+    pub fn thread_mut(&mut self) -> &mut Thread {
+        let tid = self.tid;
+        self.process_mut().threads.get_mut(&tid).expect("the current thread lives")
+    }
+
+    /// Returns whether the current thread still exists.
+    pub fn has_thread(&self) -> bool {
+        self.processes.get(&self.pid).is_some_and(|process| process.threads.contains_key(&self.tid))
+    }
+
+    pub fn user(&self) -> &Credentials {
+        &self.process().settings.user
+    }
+
+    /// Returns the process that has this id, or a thread with this id. The id 0 stands for the current process.
+    pub fn find_process(&mut self, id: Pid) -> Answer<&mut Process> {
+        let id = if id == 0 { self.pid } else { id };
+        let mut processes = self.processes.values_mut();
+        let found = processes.find(|process| process.identity.pid == id || process.threads.contains_key(&id));
+        found.map(Box::as_mut).ok_or(Errno(libc::ESRCH))
+    }
+
+    /// Returns all processes, including those that have ended and were not yet waited for.
+    pub fn identities(&self) -> impl Iterator<Item = Identity> {
+        self.processes
+            .values()
+            .map(|process| process.identity)
+            .chain(self.zombies.values().map(|zombie| zombie.identity))
+    }
+
+    /// Lets simulated time pass, during which the current process is busy.
+    pub fn spend(&mut self, ns: u64) {
+        self.clock.now_ns += ns;
+        if let Some(process) = self.processes.get_mut(&self.pid) {
+            process.cpu_ns += ns;
+        }
+    }
+
+    /// Returns a random number less than `bound`.
+    pub fn draw(&mut self, bound: usize) -> usize {
+        (self.random.next_u64() % bound as u64) as usize
+    }
+
+    pub fn draw_bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        self.random.fill_bytes(&mut bytes);
+        bytes
+    }
+}

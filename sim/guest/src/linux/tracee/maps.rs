@@ -1,0 +1,50 @@
+//! Reads the memory mappings of a real process. See `proc_pid_maps(5)`.
+use std::{fmt, ops::Range};
+
+use super::Tracee;
+
+pub struct Mapping {
+    pub range: Range<u64>,
+    permissions: String,
+    pub offset: u64,
+    /// The host's inode number of the mapped file. It differs from run to run, so it may only be compared.
+    pub inode: u64,
+    name: String,
+}
+
+impl Tracee {
+    /// Returns the mappings, without the pages that the host's kernel has added for its own clock.
+    pub fn mappings(&self) -> Vec<Mapping> {
+        let text = self.proc_file("maps");
+        let text = String::from_utf8_lossy(&text);
+        text.lines().filter_map(Mapping::parse).filter(|mapping| !mapping.name.starts_with("[v")).collect()
+    }
+}
+
+impl Mapping {
+    fn parse(line: &str) -> Option<Mapping> {
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        let mut fields = line.splitn(6, ' ');
+        let (start, end) = fields.next()?.split_once('-')?;
+        let permissions = fields.next()?.to_owned();
+        let offset = hex(fields.next()?)?;
+        let inode = fields.nth(1)?.parse().ok()?;
+        let name = fields.next().unwrap_or_default().trim_start();
+        // The memory file behind a guest's file is named after the path that the guest sees.
+        let name = name.strip_prefix("/memfd:").map_or(name, |name| name.trim_end_matches(" (deleted)")).to_owned();
+        Some(Mapping { range: hex(start)?..hex(end)?, permissions, offset, inode, name })
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.permissions.ends_with('s')
+    }
+}
+
+impl fmt::Display for Mapping {
+    /// Writes the line that a guest sees, which has nothing that differs from run to run.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Mapping { range, permissions, offset, inode, name } = self;
+        let file = if *inode == 0 { "00:00 0" } else { "08:01 1" };
+        writeln!(f, "{:08x}-{:08x} {permissions} {offset:08x} {file} {name}", range.start, range.end)
+    }
+}

@@ -1,0 +1,101 @@
+//! The requests of `ptrace(2)` that the simulator uses.
+//!
+//! A request fails only if its thread was killed. That is ignored, except by [`Tid::resume`], which always follows.
+use std::{
+    ffi::{c_uint, c_void},
+    mem, ptr,
+};
+
+pub type Registers = libc::user_regs_struct;
+
+/// The register set of the floating-point and vector units, in the format of the instruction `xsave`.
+const NT_X86_XSTATE: u64 = 0x202;
+/// Room for that register set on any CPU.
+const XSTATE_BYTES_MAX: usize = 16 << 10;
+
+/// The host's id of a thread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tid(pub i32);
+
+impl Tid {
+    /// Traces all threads and processes that this thread starts, and lets none of them outlive the simulator.
+    pub fn set_options(self) {
+        let options = libc::PTRACE_O_TRACESECCOMP
+            | libc::PTRACE_O_TRACECLONE
+            | libc::PTRACE_O_TRACEFORK
+            | libc::PTRACE_O_EXITKILL;
+        // SAFETY: the data of this request is a number.
+        unsafe { self.request(libc::PTRACE_SETOPTIONS, 0, options as usize as _) };
+    }
+
+    /// Lets the thread run, without the signal at which it may have stopped. Returns false if it was killed.
+    pub fn resume(self) -> bool {
+        // SAFETY: the data of this request is a number.
+        unsafe { self.request(libc::PTRACE_CONT, 0, ptr::null_mut()) }
+    }
+
+    pub fn registers(self) -> Registers {
+        // SAFETY: the registers are integers, and the request fills in this type.
+        unsafe {
+            let mut registers: Registers = mem::zeroed();
+            self.request(libc::PTRACE_GETREGS, 0, (&raw mut registers).cast());
+            registers
+        }
+    }
+
+    /// Sets the registers. If the thread is stopped at a system call, the host's kernel skips that call.
+    pub fn set_registers(self, registers: &Registers) {
+        let mut registers = Registers { orig_rax: u64::MAX, ..*registers };
+        // SAFETY: the request reads this type.
+        unsafe { self.request(libc::PTRACE_SETREGS, 0, (&raw mut registers).cast()) };
+    }
+
+    pub fn vector_registers(self) -> Vec<u8> {
+        self.transfer_vector_registers(libc::PTRACE_GETREGSET, &[])
+    }
+
+    /// Sets the vector registers. Those that lie beyond the end of `state` become zero.
+    pub fn set_vector_registers(self, state: &[u8]) {
+        self.transfer_vector_registers(libc::PTRACE_SETREGSET, state);
+    }
+
+    fn transfer_vector_registers(self, request: c_uint, state: &[u8]) -> Vec<u8> {
+        let mut bytes = state.to_vec();
+        bytes.resize(XSTATE_BYTES_MAX, 0);
+        let mut buffer = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+        // SAFETY: both requests take an `iovec`, and stay within it.
+        unsafe { self.request(request, NT_X86_XSTATE, (&raw mut buffer).cast()) };
+        bytes
+    }
+
+    /// Returns the code and the address of the signal at which the thread has stopped (see `sigaction(2)`).
+    pub fn signal_cause(self) -> (i32, u64) {
+        // SAFETY: a `siginfo_t` consists of integers, and the request fills in this type.
+        unsafe {
+            let mut info: libc::siginfo_t = mem::zeroed();
+            self.request(libc::PTRACE_GETSIGINFO, 0, (&raw mut info).cast());
+            (info.si_code, info.si_addr() as u64)
+        }
+    }
+
+    /// Writes to the thread's memory, even if that memory is read-only.
+    pub fn patch(self, address: u64, bytes: [u8; 8]) {
+        // SAFETY: the data of this request is a number.
+        unsafe { self.request(libc::PTRACE_POKETEXT, address, usize::from_le_bytes(bytes) as _) };
+    }
+
+    /// # Safety
+    /// If the request takes a pointer, `data` must point to the type that it expects.
+    unsafe fn request(self, request: c_uint, address: u64, data: *mut c_void) -> bool {
+        // SAFETY: the caller has promised it.
+        unsafe { libc::syscall(libc::SYS_ptrace, u64::from(request), i64::from(self.0), address, data) == 0 }
+    }
+}
+
+pub fn arguments(registers: &Registers) -> [u64; 6] {
+    [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9]
+}
+
+pub fn with_arguments(registers: &Registers, [rdi, rsi, rdx, r10, r8, r9]: [u64; 6]) -> Registers {
+    Registers { rdi, rsi, rdx, r10, r8, r9, ..*registers }
+}
