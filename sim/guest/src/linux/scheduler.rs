@@ -127,7 +127,7 @@ impl Scheduler {
         while let Some(info) = kernel.next_handled_signal() {
             kernel.enter_handler(info);
         }
-        if !kernel.has_thread() || kernel.process().is_stopped {
+        if !kernel.has_thread() || kernel.process().is_stopped || kernel.process().fatal_signal.is_some() {
             return Ok(());
         }
         if self.is_busy && kernel.draw(STEPS_PER_HOLD) == 0 {

@@ -66,5 +66,5 @@ table! {
     tasks::timers: alarm setitimer getitimer timer_create timer_settime timer_gettime timer_getoverrun timer_delete
         timerfd_create timerfd_settime timerfd_gettime;
     tasks::users: getuid geteuid getresuid setuid setreuid setresuid getgid getegid getresgid setgid setregid setresgid
-        getgroups setgroups capget;
+        getgroups setgroups capget capset;
 }

@@ -11,6 +11,9 @@ use crate::linux::{
     wait::{ANY_EVENT, Events, FAILED, HUNG_UP, READABLE, WRITABLE, WaitQueue},
 };
 
+/// Linux's default for `pipe-max-size`.
+const CAPACITY_MAX: usize = 1 << 20;
+
 pub struct Pipe {
     bytes: RefCell<VecDeque<u8>>,
     pub capacity: Cell<usize>,
@@ -30,7 +33,7 @@ pub struct PipeEnd {
     pub pipe: Rc<Pipe>,
     reads: bool,
     writes: bool,
-    /// The number of ends of the other direction that were already closed when this one was opened.
+    /// For a named pipe, the number of ends of the other direction that were closed before this one was opened.
     missed: u64,
 }
 
@@ -52,14 +55,24 @@ impl Pipe {
     }
 
     /// Opens an end with the access mode in these flags.
-    pub fn open(self: Rc<Self>, flags: Flags) -> PipeEnd {
+    pub fn open(self: Rc<Self>, flags: Flags, has_name: bool) -> PipeEnd {
         let reads = !flags.has(libc::O_WRONLY);
         let writes = flags.has(libc::O_ACCMODE);
         self.readers.opened.update(|count| count + u64::from(reads));
         self.writers.opened.update(|count| count + u64::from(writes));
         self.queue.wake(ANY_EVENT);
-        let missed = if reads { &self.writers } else { &self.readers }.closed.get();
+        let missed = bits_if(has_name, if reads { &self.writers } else { &self.readers }.closed.get());
         PipeEnd { pipe: self, reads, writes, missed }
+    }
+
+    /// Answers `F_SETPIPE_SZ`.
+    pub fn resize(&self, bytes: usize) -> Answer<()> {
+        ensure(bytes <= CAPACITY_MAX, libc::EPERM)?;
+        let capacity = bytes.next_power_of_two().max(libc::PIPE_BUF);
+        ensure(self.bytes.borrow().len() <= capacity, libc::EBUSY)?;
+        self.capacity.set(capacity);
+        self.queue.wake(WRITABLE);
+        Ok(())
     }
 
     fn room(&self) -> usize {

@@ -100,6 +100,11 @@ impl Contents {
         self.real()
     }
 
+    /// Returns the path of the host's file, unless the guest has its own copy.
+    pub fn host_path(&self) -> Option<PathBuf> {
+        if let Backing::Host { path, .. } = &*self.backing.lock() { Some(path.clone()) } else { None }
+    }
+
     pub fn size(&self) -> u64 {
         match &*self.backing.lock() {
             Backing::Memory { size, .. } => *size,

@@ -57,13 +57,14 @@ impl Disk {
             owner,
             installed,
             seed: installation.seed,
+            exposed: Arc::default(),
             inodes: Arc::new((ROOT_INODE + 1).into()),
             used_bytes: Arc::default(),
         };
-        for path in [HOME, "/machine/.temporary", "/dev"] {
+        for path in [HOME, "/dev"] {
             disk.install(path.as_ref(), directory(Source::None), libc::S_IFDIR | 0o755);
         }
-        for path in TEMPORARY {
+        for path in TEMPORARY.into_iter().chain(["/machine/.temporary"]) {
             disk.install(path.as_ref(), directory(Source::None), libc::S_IFDIR | 0o1777).status.lock().uid = 0;
         }
         for path in ["/proc", "/sys"] {
@@ -120,9 +121,11 @@ impl Disk {
                 (1..=rest.len()).filter(|end| rest.get(*end).is_none_or(|byte| b" \t\n:,;'\")|&<>".contains(byte)));
             let parent = self.directory_at(temporary.as_ref());
             for name in ends.map(|end| &rest[..end]).filter(|name| !matches!(*name, b"." | b"..")) {
-                if let Ok(None) = self.find(&parent, name) {
+                let path = Path::new(temporary).join(OsStr::from_bytes(name));
+                let is_new = self.exposed.lock().insert(path.clone());
+                if is_new && matches!(self.find(&parent, name), Ok(None)) {
                     // The host need not have the file, because the guest may be about to create it.
-                    let _ = self.import(&parent, &Path::new(temporary).join(OsStr::from_bytes(name)));
+                    let _ = self.import(&parent, &path);
                 }
             }
         }
@@ -131,7 +134,7 @@ impl Disk {
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         let metadata = fs::metadata(from)?;
         if metadata.is_file() {
-            let contents = Contents::of_host(self, from.to_owned());
+            let contents = Contents::of_host(self, fs::canonicalize(from)?);
             contents.real()?;
             self.install(to, Kind::Regular(contents), metadata.mode());
             return Ok(());

@@ -12,10 +12,16 @@ mod inode;
 mod layout;
 mod resolve;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
+
+use parking_lot::Mutex;
 
 pub use self::{
     contents::{Contents, DISK_BYTES, memory_file},
@@ -34,6 +40,8 @@ pub struct Disk {
     /// The time of the host's directories, whose real times change too often.
     installed: Time,
     seed: u64,
+    /// The host's temporary files that have been offered to the guest. One that it has removed must not come back.
+    exposed: Arc<Mutex<BTreeSet<PathBuf>>>,
     inodes: Arc<AtomicU64>,
     used_bytes: Arc<AtomicU64>,
 }

@@ -64,6 +64,7 @@ impl Kernel {
             let contents = inode.contents().ok_or(Errno(libc::EACCES))?;
             let head = contents.read(0, HEAD_BYTES)?;
             if head.starts_with(b"\x7fELF") {
+                self.name_mapping(contents, &entry.path());
                 let program = Program {
                     file: &*contents.executable(&entry.path())?,
                     args: &args,

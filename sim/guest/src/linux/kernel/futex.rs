@@ -15,6 +15,7 @@ const ROBUST_MAX: usize = 2048;
 pub struct Futexes(Vec<Sleeper>);
 
 struct Sleeper {
+    pid: Pid,
     key: Key,
     bits: u32,
     wakeup: Weak<Wakeup>,
@@ -37,6 +38,15 @@ enum Key {
     },
 }
 
+impl Futexes {
+    /// Wakes the threads of a process that stops or is about to end, so that they take no wake from other processes. A
+    /// thread that goes on later checks its futex and waits again.
+    pub(super) fn wake_process(&mut self, pid: Pid) {
+        let sleepers = self.0.extract_if(.., |sleeper| sleeper.pid == pid);
+        sleepers.filter_map(|sleeper| sleeper.wakeup.upgrade()).for_each(Waiter::wake);
+    }
+}
+
 impl Kernel {
     fn futex_key(&self, address: Address, scope: Scope) -> Key {
         let mappings = if scope == Scope::Shared { self.process().image.tracee.mappings() } else { Vec::new() };
@@ -51,7 +61,8 @@ impl Kernel {
     /// Returns a waiter that sleeps on a futex until it is woken or dropped.
     pub fn sleep_on_futex(&mut self, address: Address, scope: Scope, bits: u32) -> Rc<Wakeup> {
         let wakeup = Rc::default();
-        let sleeper = Sleeper { key: self.futex_key(address, scope), bits, wakeup: Rc::downgrade(&wakeup) };
+        let sleeper =
+            Sleeper { pid: self.pid, key: self.futex_key(address, scope), bits, wakeup: Rc::downgrade(&wakeup) };
         self.futexes.0.retain(|sleeper| sleeper.wakeup.strong_count() > 0);
         self.futexes.0.push(sleeper);
         wakeup

@@ -96,6 +96,8 @@ pub struct Kernel {
     /// The open pipes and the locks, by the number of their inode.
     pipes: BTreeMap<u64, Weak<Pipe>>,
     locks: BTreeMap<u64, Weak<Locks>>,
+    /// For each file of the host that was mapped, the path under which the guest knows it.
+    mapped_paths: BTreeMap<String, String>,
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,
     /// Standard output and standard error.
@@ -146,6 +148,7 @@ impl Kernel {
             watchers: Vec::new(),
             pipes: BTreeMap::new(),
             locks: BTreeMap::new(),
+            mapped_paths: BTreeMap::new(),
             segments: BTreeMap::new(),
         };
         kernel.clock.follow(&*kernel.machine);

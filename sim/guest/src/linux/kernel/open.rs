@@ -172,7 +172,7 @@ impl Kernel {
             None => self.free_descriptor(Fd(0)).and_then(|_| self.open_path(at, path, flags, mode))?,
         };
         // The first end of a named pipe waits for the other one.
-        if let Some(end) = file.get::<PipeEnd>().filter(|end| !end.has_met_partner() && file.inode.status().links > 0) {
+        if let Some(end) = file.get::<PipeEnd>().filter(|end| !end.has_met_partner()) {
             if !flags.has(libc::O_NONBLOCK) {
                 self.call().file = Some(file);
                 return self.wait(Wakeup::on(end.queue().expect("pipes have one"), ANY_EVENT), None, OnSignal::Restart);
@@ -214,6 +214,8 @@ impl Kernel {
         }
         ensure(!inode.is_directory() || !(writes || creates), libc::EISDIR)?;
         self.user().may(bits_if(!flags.has(libc::O_WRONLY), READ) | bits_if(writes, WRITE), &inode)?;
+        let is_running = || self.processes.values().any(|process| process.image.inode.number == inode.number);
+        ensure(!writes || !is_running(), libc::ETXTBSY)?;
         self.open_inode(&inode, path, flags)
     }
 
@@ -229,7 +231,7 @@ impl Kernel {
                 Rc::new(Stored { _real: Some(contents.real()?), ..Stored::default() })
             }
             Kind::Object if inode.file_type() == libc::S_IFIFO => {
-                Rc::new(object_of(&mut self.pipes, inode, Pipe::new).open(flags))
+                Rc::new(object_of(&mut self.pipes, inode, Pipe::new).open(flags, inode.status().links > 0))
             }
             Kind::Device(Device::Output(output)) => self.outputs[*output as usize].clone(),
             Kind::Device(Device::Unknown) => return Err(Refused(libc::ENXIO)),

@@ -75,6 +75,7 @@ impl Kernel {
             Effect::Stop => return self.set_stopped(pid, Change::Stopped(signal)),
             Effect::Terminate if !process.is_stopped || signal == libc::SIGKILL => {
                 process.fatal_signal.get_or_insert(signal);
+                self.futexes.wake_process(pid);
             }
             Effect::Terminate | Effect::Handle => {}
         }
@@ -163,6 +164,7 @@ impl Kernel {
             return;
         }
         process.change = Some(change);
+        self.futexes.wake_process(pid);
         let info = change.info(pid, process.settings.user.uid.real);
         let parent = process.identity.parent;
         if let Some(process) = self.processes.get(&parent) {

@@ -6,7 +6,7 @@ use super::{
     pending::{Pending, SignalSet},
 };
 use crate::linux::{
-    abi::{Address, Answer, Halt},
+    abi::{Address, Answer, Halt, Pid},
     clock::{ClockKind, Deadline},
     files::File,
     tracee::{Registers, Tid},
@@ -50,6 +50,8 @@ pub struct Call {
     pub progress: usize,
     /// The file that the call uses. It stays open while the call waits, even if another thread closes its descriptor.
     pub file: Option<Rc<File>>,
+    /// The process whose lock on a file the call waits for.
+    pub lock_holder: Option<Pid>,
 }
 
 pub struct Wait {

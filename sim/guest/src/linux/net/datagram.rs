@@ -102,7 +102,9 @@ impl Socket {
     fn ancillary(&self, to: IpAddr, sent: &[Ancillary]) -> Vec<Ancillary> {
         let interface = self.network.interface_of(to);
         let sent_or = |kind: i32, default: i32| {
-            sent.iter().find(|message| message.kind == kind).map_or(pack!(default), |message| message.data.clone())
+            // The value -1 asks for the default.
+            let chosen = sent.iter().find(|message| message.kind == kind && message.data != pack!(-1));
+            chosen.map_or(pack!(default), |message| message.data.clone())
         };
         let mut all = vec![(
             IPPROTO_IPV6,

@@ -82,9 +82,10 @@ fn find_function(tracee: &Tracee, program: &fs::File) -> Option<u64> {
     let [offset, _] = index.chunks(8).map_while(record).find(|[_, own]| *own == name)?;
     // The table names the start of the code only before Go 1.26, and only in a program with fixed addresses.
     let text = if text == 0 { find_section(program, b".text")?.address } else { text };
-    let is_relocated = field(&read(program, 16, 2), 0) == Ok(libc::ET_DYN);
-    let base = if is_relocated { tracee.mappings().first()?.range.start } else { 0 };
-    text.checked_add(base + u64::from(offset))
+    // The entry point in the process and the one in the file differ by as much as the whole program was moved.
+    let entry = tracee.auxiliary_vector.chunks(16).find(|pair| field(pair, 0) == Ok(libc::AT_ENTRY))?;
+    let moved = field::<u64>(entry, 8).ok()?.checked_sub(field(&read(program, 24, 8), 0).ok()?)?;
+    text.checked_add(moved + u64::from(offset))
 }
 
 struct Section {

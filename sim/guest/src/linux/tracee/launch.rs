@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The system calls that are not traced, because their results depend only on what the process itself did before. The
-/// same holds for an `mmap` without a file.
+/// same holds for an `mmap` without a file and without huge pages.
 const UNTRACED: [i64; 6] =
     [libc::SYS_munmap, libc::SYS_mprotect, libc::SYS_mremap, libc::SYS_madvise, libc::SYS_brk, libc::SYS_arch_prctl];
 /// The descriptors that the real process has while it starts. They are fixed, because the first one appears on its
@@ -52,7 +52,7 @@ pub fn check_host() -> Result<(), Error> {
 /// Allows the simulator as many open files as possible, because it holds those of all guests. Also pins this thread to
 /// its core, because a switch to a process on the same core takes a fraction of the time that waking another core does.
 pub fn prepare_host() {
-    set_limit(libc::RLIMIT_NOFILE as _, u64::MAX);
+    set_limit(0, libc::RLIMIT_NOFILE as _, u64::MAX);
     // SAFETY: a set of cores may be zero, and the pointer is valid. After an error the guest is only slower.
     unsafe {
         let mut cores: libc::cpu_set_t = mem::zeroed();
@@ -63,13 +63,14 @@ pub fn prepare_host() {
     }
 }
 
-/// Sets a soft limit of the calling process, as far as the hard limit allows.
-fn set_limit(resource: c_int, value: u64) {
+/// Sets a soft limit of a real process, as far as the hard limit allows. The id 0 stands for the caller.
+fn set_limit(pid: i32, resource: c_int, value: u64) {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointers are valid.
     unsafe {
-        libc::getrlimit(resource as _, &raw mut limit);
-        libc::setrlimit(resource as _, &libc::rlimit { rlim_cur: value.min(limit.rlim_max), ..limit });
+        libc::prlimit(pid, resource as _, ptr::null(), &raw mut limit);
+        limit.rlim_cur = value.min(limit.rlim_max);
+        libc::prlimit(pid, resource as _, &raw const limit, ptr::null_mut());
     }
 }
 
@@ -94,6 +95,10 @@ impl Tracee {
         tracee.auxiliary_vector = tracee.rewrite_auxiliary_vector(registers.rsp, program)?;
         tracee.preemption = Preemption::install(&tracee, program.file);
         Ok((tracee, registers))
+    }
+
+    pub fn limit_stack(&self, bytes: u64) {
+        set_limit(self.pid, libc::RLIMIT_STACK as _, bytes);
     }
 
     fn word(&self, address: u64) -> u64 {
@@ -170,8 +175,9 @@ impl Tracee {
             load(mem::offset_of!(libc::seccomp_data, nr)),
         ];
         let rest = [
-            jump(libc::BPF_JEQ, libc::SYS_mmap as u64, [0, 2]),
+            jump(libc::BPF_JEQ, libc::SYS_mmap as u64, [0, 3]),
             load(mem::offset_of!(libc::seccomp_data, args) + 3 * 8),
+            jump(libc::BPF_JSET, libc::MAP_HUGETLB as u64, [1, 0]),
             jump(libc::BPF_JSET, libc::MAP_ANONYMOUS as u64, [1, 0]),
             answer(libc::SECCOMP_RET_TRACE),
         ];
@@ -196,7 +202,7 @@ fn execute(program: &Program<'_>, vdso: &Vdso) -> io::Result<i32> {
     spawn(&|| {
         isolate()?;
         // The stack limit affects the whole memory layout.
-        set_limit(libc::RLIMIT_STACK as _, program.stack_bytes);
+        set_limit(0, libc::RLIMIT_STACK as _, program.stack_bytes);
         // SAFETY: these are plain system calls, and both lists of pointers end with null.
         unsafe {
             check(libc::dup3(program.file.as_raw_fd(), PROGRAM_FD, libc::O_CLOEXEC).into())?;

@@ -9,7 +9,7 @@ pub struct Mapping {
     pub offset: u64,
     /// The host's inode number of the mapped file. It differs from run to run, so it may only be compared.
     pub inode: u64,
-    name: String,
+    pub name: String,
 }
 
 impl Tracee {

@@ -118,6 +118,23 @@ impl Tracee {
 
     /// Performs `mmap(2)` for a file that the simulator holds open. The descriptor in `args` is ignored.
     pub fn map(&self, thread: Tid, file: &fs::File, is_writable: bool, args: [u64; 6]) -> Answer {
+        const HUGE_PAGE_BYTES: u64 = 2 << 20;
+        let [hint, len, protection, flags, fd, offset] = args;
+        if len < HUGE_PAGE_BYTES || flags as i32 & (libc::MAP_FIXED | libc::MAP_FIXED_NOREPLACE) != 0 {
+            return self.map_directly(thread, file, is_writable, args);
+        }
+        // Some file systems align a large mapping and others do not, so its place is chosen without the file.
+        let anonymous = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS) as u64;
+        let place = self.inject(thread, libc::SYS_mmap, [hint, len, 0, anonymous, u64::MAX, 0])? as u64;
+        let fixed = [place, len, protection, flags | libc::MAP_FIXED as u64, fd, offset];
+        let mapped = self.map_directly(thread, file, is_writable, fixed);
+        if mapped.is_err() {
+            self.inject(thread, libc::SYS_munmap, fixed)?;
+        }
+        mapped
+    }
+
+    fn map_directly(&self, thread: Tid, file: &fs::File, is_writable: bool, args: [u64; 6]) -> Answer {
         self.vdso.set_scratch(format!("/proc/{}/fd/{}\0", process::id(), file.as_raw_fd()).as_bytes());
         let access = if is_writable { libc::O_RDWR } else { libc::O_RDONLY };
         let mapped = self.run_stub(thread, vdso::MAP_STUB, access.into(), args);

@@ -5,14 +5,12 @@ use std::rc::Rc;
 use super::{locks, sockets};
 use crate::linux::{
     abi::{Address, Answer, Errno, Fd, Flags, Mode, Refused, bits_if, ensure},
-    files::{Descriptor, EventFd, Inotify, Object, PipeEnd},
+    files::{Descriptor, EventFd, Inotify, PipeEnd},
     fs::{Contents, Kind, READ},
     kernel::Kernel,
     net::Socket,
 };
 
-/// Linux's default for `pipe-max-size`.
-const PIPE_BYTES_MAX: usize = 1 << 20;
 /// The flags that `F_SETFL` can change.
 const STATUS_FLAGS: i32 = libc::O_APPEND | libc::O_NONBLOCK | libc::O_DIRECT | libc::O_NOATIME | libc::O_ASYNC;
 
@@ -130,10 +128,7 @@ pub fn fcntl(kernel: &mut Kernel, fd: Fd, command: i32, argument: Address) -> An
         libc::F_GETPIPE_SZ | libc::F_SETPIPE_SZ => {
             let end = file.get::<PipeEnd>().ok_or(Errno(libc::EBADF))?;
             if command == libc::F_SETPIPE_SZ {
-                ensure(number as usize <= PIPE_BYTES_MAX, libc::EPERM)?;
-                let capacity = (number as usize).next_power_of_two().max(libc::PIPE_BUF);
-                ensure(end.unread()? <= capacity, libc::EBUSY)?;
-                end.pipe.capacity.set(capacity);
+                end.pipe.resize(number as usize)?;
             }
             return Ok(end.pipe.capacity.get() as i64);
         }

@@ -1,8 +1,8 @@
-//! Takes and releases locks on files. See `flock(2)` and `fcntl_locking(2)`. Deadlocks are not detected.
-use std::{ops::Range, rc::Rc};
+//! Takes and releases locks on files. See `flock(2)` and `fcntl_locking(2)`.
+use std::{iter, ops::Range, rc::Rc};
 
 use crate::linux::{
-    abi::{Address, Answer, Errno, Fd, Flags, ensure, field, pack},
+    abi::{Address, Answer, Errno, Fd, Flags, Pid, ensure, field, pack},
     files::{File, Lock, Locks, Owner},
     kernel::{Kernel, OnSignal},
     wait::{ANY_EVENT, Wakeup},
@@ -46,12 +46,27 @@ pub(super) fn control(kernel: &mut Kernel, fd: Fd, command: i32, address: Addres
 }
 
 fn acquire(kernel: &mut Kernel, locks: &Locks, lock: Lock, waits: bool) -> Answer<()> {
-    if locks.conflict(&lock).is_some() {
+    if let Some(held) = locks.conflict(&lock) {
         ensure(waits, libc::EAGAIN)?;
+        if let (Owner::Process(_), Owner::Process(holder)) = (lock.owner, held.owner) {
+            ensure(!waits_for_caller(kernel, holder), libc::EDEADLK)?;
+            kernel.call().lock_holder = Some(holder);
+        }
         return kernel.wait(Wakeup::on(&locks.queue, ANY_EVENT), None, OnSignal::Restart);
     }
     locks.take(lock);
     Ok(())
+}
+
+/// Follows the processes that wait for one another's locks, for as many steps as Linux's `posix_locks_deadlock` does.
+fn waits_for_caller(kernel: &Kernel, holder: Pid) -> bool {
+    let next = |pid: &Pid| {
+        let mut threads = kernel.processes.get(pid)?.threads.values();
+        threads.find_map(|thread| {
+            thread.wait().filter(|wait| !wait.wakeup.is_woken()).and(thread.call.as_ref()?.lock_holder)
+        })
+    };
+    iter::successors(Some(holder), next).take(10).any(|pid| pid == kernel.pid)
 }
 
 /// A length of 0 reaches to the end of the file, however large it grows, and a negative one reaches backwards.

@@ -80,7 +80,7 @@ impl End {
 fn copy_all(kernel: &mut Kernel, from: &End, to: &End, len: usize) -> Answer<usize> {
     loop {
         let done = kernel.call().progress;
-        let may_wait = done == 0 || !kernel.is_interrupted();
+        let may_wait = done == 0 || (!kernel.is_interrupted() && to.file.get::<PipeEnd>().is_none());
         match copy_once(kernel, from, to, len.min(i32::MAX as usize) - done, may_wait) {
             Ok(0) => return Ok(done),
             Ok(len) => kernel.call().progress += len,

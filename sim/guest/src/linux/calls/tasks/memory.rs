@@ -2,10 +2,13 @@
 //!
 //! The host's kernel answers the other calls on memory, and every `mmap` without a file. A machine has no swap space,
 //! so all pages count as resident and locked.
-use crate::linux::{
-    abi::{Address, Answer, Errno, Fd, Flags, ensure},
-    fs::{Device, Kind},
-    kernel::Kernel,
+use crate::{
+    HOME,
+    linux::{
+        abi::{Address, Answer, Errno, Fd, Flags, ensure},
+        fs::{Device, Kind},
+        kernel::Kernel,
+    },
 };
 
 const PAGE_BYTES: usize = 4096;
@@ -19,8 +22,18 @@ pub fn mmap(
     fd: Fd,
     offset: i64,
 ) -> Answer {
+    // The machine has reserved no huge pages, whatever the host has.
+    ensure(!flags.has(libc::MAP_HUGETLB), libc::ENOMEM)?;
     let file = kernel.file(fd)?;
     ensure(file.is_readable(), libc::EACCES)?;
+    if let Some(contents) = file.inode.contents() {
+        // A shared mapping of the host's file would not show later writes. Those are to be expected for the machine's own
+        // files, but not for the large files of the system, which are not worth a copy.
+        if flags.has(libc::MAP_SHARED) && file.path.starts_with(HOME.as_bytes()) {
+            contents.make_writable(&file.path, u64::MAX)?;
+        }
+        kernel.name_mapping(contents, &file.path);
+    }
     let args = |flags: i32| [address.0, len as u64, protection.0 as u64, flags as u64, u64::MAX, offset as u64];
     let tracee = &kernel.process().image.tracee;
     match &file.inode.kind {

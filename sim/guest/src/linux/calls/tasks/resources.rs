@@ -6,7 +6,7 @@ use super::time::TIMER_SLACK_NS;
 use crate::linux::{
     abi::{Address, Answer, Errno, Flags, Pid, Refused, ensure, padded, until_zero},
     clock::{SECOND_NS, TimeFormat},
-    kernel::{CORES, Kernel, Limit, MEMORY_BYTES, RELEASE, SIGNAL_MAX},
+    kernel::{CORES, INIT, Kernel, Limit, MEMORY_BYTES, RELEASE, SIGNAL_MAX},
 };
 
 /// The most bytes that one call of `getrandom` returns. Some programs do not expect a short result below this size.
@@ -55,6 +55,9 @@ pub fn prlimit64(kernel: &mut Kernel, pid: Pid, resource: u32, new: Address, old
         let is_possible = resource as usize != libc::RLIMIT_NOFILE as usize || hard <= DESCRIPTORS_MAX;
         ensure(is_possible && (is_root || hard <= limit.hard), libc::EPERM)?;
         *limit = Limit { soft, hard };
+        if resource as usize == libc::RLIMIT_STACK as usize {
+            kernel.find_process(pid)?.image.tracee.limit_stack(soft);
+        }
     }
     kernel.put_optional(old, before)
 }
@@ -118,7 +121,7 @@ pub fn getcpu(kernel: &mut Kernel, core: Address, node: Address) -> Answer<()> {
 
 pub fn sched_getscheduler(kernel: &mut Kernel, pid: Pid) -> Answer {
     ensure(pid >= 0, libc::EINVAL)?;
-    kernel.find_process(pid).and(Ok(libc::SCHED_OTHER.into()))
+    ensure(pid == INIT || kernel.find_process(pid).is_ok(), libc::ESRCH).and(Ok(libc::SCHED_OTHER.into()))
 }
 
 pub fn sched_setscheduler(kernel: &mut Kernel, pid: Pid, policy: i32, priority: Address) -> Answer<()> {

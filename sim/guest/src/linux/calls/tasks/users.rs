@@ -1,7 +1,7 @@
 //! The user and the groups of a process. See `credentials(7)`, which lists the page of each of these calls, and
 //! `capget(2)`. Root has all capabilities, and other users have none.
 use crate::linux::{
-    abi::{Address, Answer, bits_if, ensure},
+    abi::{Address, Answer, Refused, bits_if, ensure},
     fs::Ids,
     kernel::Kernel,
 };
@@ -88,6 +88,16 @@ pub fn capget(kernel: &mut Kernel, header: Address, sets: Address) -> Answer<()>
         VERSION_1 => kernel.put_optional(sets, halves[0]),
         VERSION_3 => kernel.put_optional(sets, halves),
         _ => kernel.put(header, VERSION_3).and(ensure(sets.is_null(), libc::EINVAL)),
+    }
+}
+
+/// Capabilities follow from the user, so root cannot give up some of them.
+pub fn capset(kernel: &mut Kernel, _header: Address, sets: Address) -> Answer<()> {
+    let [effective, permitted, inheritable]: [u32; 3] = kernel.get(sets)?;
+    match kernel.user().is_root() {
+        true if effective & permitted == u32::MAX => Ok(()),
+        true => Err(Refused(libc::EPERM)),
+        false => ensure(effective | permitted | inheritable == 0, libc::EPERM),
     }
 }
 

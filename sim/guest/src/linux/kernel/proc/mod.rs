@@ -11,13 +11,14 @@ pub use self::machine::{CORES, MEMORY_BYTES, RELEASE};
 use super::Kernel;
 use crate::linux::{
     abi::{Answer, Refused},
-    fs::{Generated, Generator},
+    fs::{Contents, Generated, Generator},
 };
 
 /// The beginnings of paths that many real machines lack too, because they depend on the hardware or on how the kernel
 /// was configured. Programs probe for them and do without.
-const ABSENT: [&str; 16] = [
+const ABSENT: [&str; 17] = [
     "/proc/device-tree",
+    "/proc/modules",
     "/proc/pressure",
     "/proc/sys/crypto",
     "/proc/version_signature",
@@ -34,6 +35,15 @@ const ABSENT: [&str; 16] = [
     "/sys/kernel/mm/",
     "/sys/kernel/tracing",
 ];
+
+impl Kernel {
+    /// Makes `/proc/PID/maps` show this path for a file that is about to be mapped, wherever it lies on the host.
+    pub fn name_mapping(&mut self, contents: &Contents, path: &[u8]) {
+        if let Some(real) = contents.host_path() {
+            self.mapped_paths.insert(real.display().to_string(), String::from_utf8_lossy(path).into());
+        }
+    }
+}
 
 impl Generator for Kernel {
     fn generate(&self, path: &[u8]) -> Answer<Option<Generated>> {

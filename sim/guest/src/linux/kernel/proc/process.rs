@@ -74,8 +74,6 @@ pub fn generate(kernel: &Kernel, id: Pid, path: &[&str]) -> Answer<Option<Genera
 fn of_running(kernel: &Kernel, process: &Process, path: &[&str]) -> Answer<Option<Generated>> {
     let Process { image, settings, descriptors, threads, .. } = process;
     let file = |text: &str| Generated::File(text.into());
-    let maps =
-        |details: &str| image.tracee.mappings().iter().map(|mapping| format!("{mapping}{details}")).collect::<String>();
     Ok(Some(match path {
         ["task"] => Generated::Directory(threads.keys().map(Pid::to_string).collect()),
         ["task", tid, rest @ ..] => match tid.parse() {
@@ -93,8 +91,8 @@ fn of_running(kernel: &Kernel, process: &Process, path: &[&str]) -> Answer<Optio
         [name @ ("mounts" | "net")] => Generated::Link(format!("/proc/{name}").into(), None),
         [name @ ("cmdline" | "environ")] => Generated::File(image.tracee.proc_file(name)),
         ["auxv"] => Generated::File(image.tracee.auxiliary_vector.clone()),
-        ["maps"] => file(&maps("")),
-        ["smaps"] => file(&maps("Rss: 0 kB\nPss: 0 kB\nPrivate_Dirty: 0 kB\nSwap: 0 kB\n")),
+        ["maps"] => file(&maps(kernel, process, "")),
+        ["smaps"] => file(&maps(kernel, process, "Rss: 0 kB\nPss: 0 kB\nPrivate_Dirty: 0 kB\nSwap: 0 kB\n")),
         ["statm"] => file(&format!("{} {1} 0 0 0 {1} 0\n", VIRTUAL_KIB / 4, RESIDENT_KIB / 4)),
         ["limits"] => file(&limits(&settings.limits)),
         ["mountinfo"] => file(MOUNTS),
@@ -102,10 +100,22 @@ fn of_running(kernel: &Kernel, process: &Process, path: &[&str]) -> Answer<Optio
         ["cgroup"] => file("0::/\n"),
         ["coredump_filter"] => file("00000033\n"),
         ["oom_score_adj"] => file("0\n"),
-        // These exist only in a kernel with auditing, a security module or user namespaces.
-        ["loginuid" | "attr" | "uid_map" | "gid_map"] => return Ok(None),
+        // These exist only in a kernel with auditing, a security module or user namespaces. `ctty` is Cygwin's.
+        ["ctty" | "loginuid" | "attr" | "uid_map" | "gid_map"] => return Ok(None),
         _ => return Err(Refused(libc::ENOENT)),
     }))
+}
+
+/// Lists the mappings, each followed by these details.
+fn maps(kernel: &Kernel, process: &Process, details: &str) -> String {
+    let mut text = String::new();
+    for mut mapping in process.image.tracee.mappings() {
+        if let Some(path) = kernel.mapped_paths.get(&mapping.name) {
+            mapping.name.clone_from(path);
+        }
+        text.extend([&mapping.to_string(), details]);
+    }
+    text
 }
 
 fn limits(limits: &[Limit]) -> String {
