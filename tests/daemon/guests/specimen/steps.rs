@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use super::{chance, kernel};
+use super::chance;
 
 pub fn take_all() -> io::Result<()> {
     for step in env::args().skip(1) {
@@ -45,7 +45,10 @@ pub fn take_all() -> io::Result<()> {
             "fork" => _ = unsafe { libc::fork() },
             "die-at-sigpipe" => _ = unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) },
             "unknown-call" => _ = unsafe { libc::syscall(libc::SYS_mq_getsetattr, -1_i64, 0_i64, 0_i64) },
-            "kernel" => kernel::ask()?,
+            #[cfg(target_arch = "x86_64")]
+            "kernel" => super::calls::run(rest),
+            #[cfg(target_arch = "x86_64")]
+            "machine" => super::calls::machine::ask(rest)?,
             "chance" => chance::show()?,
             _ => panic!("there is no step {step:?}"),
         }
