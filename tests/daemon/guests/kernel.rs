@@ -127,7 +127,8 @@ fn a_guest_holds_no_real_socket() {
     let descriptors = fs::read_dir(format!("/proc/{}/fd", running.guest)).unwrap();
     let links: Vec<_> =
         descriptors.map(|entry| entry.unwrap().path().read_link().unwrap().display().to_string()).collect();
-    assert!(links.len() > 3 && !links.iter().any(|link| link.starts_with("socket:")), "{links:?}");
+    assert!(!super::limits::has_ended(running.guest));
+    assert!(!links.iter().any(|link| link.starts_with("socket:")), "{links:?}");
 }
 
 #[test]
