@@ -10,11 +10,11 @@
 //! - `spaces` visits every state of the core within small bounds.
 //! - `fuzz` gives damaged input to the readers of files and messages.
 pub mod cli;
-pub mod commands;
+mod commands;
 mod fuzz;
 #[cfg(target_os = "linux")]
 mod real;
 pub mod replay;
-pub mod serve;
+mod serve;
 mod spaces;
-pub mod sweeps;
+mod sweeps;

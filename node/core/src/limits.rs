@@ -148,22 +148,22 @@ pub const TXN_OPS_MAX: usize = 128;
 pub const TXN_DEPTH_MAX: usize = 16;
 /// The time that a request may wait for consensus, in milliseconds, in addition to two election timeouts (etcd's
 /// value). After that the request fails with "request timed out".
-pub const REQUEST_TIMEOUT_MS: u64 = 5_000;
+pub(crate) const REQUEST_TIMEOUT_MS: u64 = 5_000;
 /// The time after which a linearizable read sends its read index request to the leader again, in milliseconds (etcd's
 /// value).
-pub const READ_RETRY_MS: u64 = 500;
+pub(crate) const READ_RETRY_MS: u64 = 500;
 /// The number of writes that may wait for consensus in one member. One more fails with "too many requests".
-pub const PENDING_PROPOSALS_MAX: usize = 20_000;
+pub(crate) const PENDING_PROPOSALS_MAX: usize = 20_000;
 /// Bytes of the waiting writes that were not sent to a leader yet. One more write fails with "too many requests".
-pub const PENDING_PROPOSALS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const PENDING_PROPOSALS_BYTES_MAX: usize = 64 << 20;
 /// The number of linearizable reads that may wait in one member. One more fails with "too many requests".
 pub const PENDING_READS_MAX: usize = 100_000;
 /// The number of requests that may wait in the driver's inbox. One more fails with "too many requests". Messages from
 /// peers wait there too, but their number is limited by the peer streams instead.
-pub const INBOX_MAX: usize = 100_000;
+pub(crate) const INBOX_MAX: usize = 100_000;
 /// A range that reads at most this many records is served on the thread of its connection. A range that reads more is
 /// served on another thread.
-pub const INLINE_RANGE_KEYS_MAX: usize = 5_000;
+pub(crate) const INLINE_RANGE_KEYS_MAX: usize = 5_000;
 /// The number of long range reads that may run at the same time on other threads, if the number of CPUs is unknown.
 /// Otherwise the daemon allows one per CPU. Additional reads wait, because more threads would only compete for the
 /// CPUs.
@@ -183,15 +183,15 @@ pub const ANSWER_TIMEOUT_MS: u64 = 60_000;
 /// rejects writes that add data, with "database space exceeded".
 pub const QUOTA_BYTES: u64 = 2 << 30;
 /// The longest TTL of a lease, in seconds (etcd's value). A request for a longer one fails with "too large lease TTL".
-pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
+pub(crate) const LEASE_TTL_MAX: i64 = 9_000_000_000;
 /// The number of lease renewals from one stream that a member works on at the same time. Additional renewals wait.
 pub const LEASE_RENEWALS_AT_ONCE: usize = 100;
 /// The most expired leases whose revocation is being replicated at one time. Other expired leases wait for their turn.
-pub const LEASE_REVOCATIONS_MAX: usize = 500;
+pub(crate) const LEASE_REVOCATIONS_MAX: usize = 500;
 /// The time between two checkpoints of a lease, if lease checkpoints are on (etcd's value).
 pub const LEASE_CHECKPOINT_MS: u64 = 300_000;
 /// The most leases in one lease checkpoint (etcd's value). The others follow in the next one.
-pub const LEASE_CHECKPOINTS_MAX: usize = 1_000;
+pub(crate) const LEASE_CHECKPOINTS_MAX: usize = 1_000;
 
 // # Raft
 
@@ -203,12 +203,12 @@ pub const ELECTION_MS: u64 = 1_000;
 pub const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// The number of read index requests that a new leader keeps until its first commit. Additional requests are dropped,
 /// and their senders retry.
-pub const PENDING_READ_INDEX_MAX: usize = 256;
+pub(crate) const PENDING_READ_INDEX_MAX: usize = 256;
 /// The number of append messages that one follower has not acknowledged yet. At this number the leader waits for an
 /// acknowledgement.
-pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
+pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Bytes of entries that are proposed and not committed. Beyond this limit the leader defers further proposals.
-pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// The most work that one step of the replica does. Reading a record or emitting an output counts as 1, and writing a
 /// record as 2; a put costs 5 in total. A step that reaches the limit ends and leaves the rest to the next step, so
 /// that heartbeats never wait for long. A single command that exceeds the limit is applied on another thread.
@@ -216,12 +216,12 @@ pub const STEP_WORK_MAX: usize = 1_500;
 /// A write with more work than this (see [`STEP_WORK_MAX`]) is a long write. A member proposes long writes one at a
 /// time. A long write that does not get its turn within half of the request timeout fails with "too many requests". The
 /// leader also appends long writes one at a time, so another client's write has at most one ahead of it in the log.
-pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
+pub(crate) const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest time, in ticks, that the leader waits after one long write before it appends the next one.
-pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
+pub(crate) const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
 /// The number of transaction operations that a member with a sixth of a core applies in a millisecond. The leader uses
 /// this rate to leave its followers enough time for a long write.
-pub const SLOW_OPERATIONS_PER_MS: usize = 200;
+pub(crate) const SLOW_OPERATIONS_PER_MS: usize = 200;
 /// A write with more bytes than this counts as large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of large writes that a member may have proposed and not yet answered. A single write may exceed the limit. A
@@ -235,29 +235,29 @@ pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
 /// The most records that a range request inside a replicated command, such as a transaction, may read while the command
 /// is being applied. A range with more records is read afterwards.
-pub const APPLIED_RANGE_WORK_MAX: usize = 4;
+pub(crate) const APPLIED_RANGE_WORK_MAX: usize = 4;
 /// The work of writing one record, where reading one record counts as 1.
-pub const WRITE_WORK: usize = 2;
+pub(crate) const WRITE_WORK: usize = 2;
 /// The number of bytes in an entry that count as one unit of work, the same as reading one record.
-pub const WORK_BYTES: usize = 512;
+pub(crate) const WORK_BYTES: usize = 512;
 /// The number of batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next
 /// step takes the rest. There are more than a few only after a restart with a long log.
-pub const READIES_MAX: usize = 8;
+pub(crate) const READIES_MAX: usize = 8;
 /// The number of batches of proposals that a member defers: while it knows no leader, during a leader transfer, while a
 /// conf change is not applied, or while too many bytes are uncommitted. Beyond this limit the newest are dropped and
 /// their requests time out.
-pub const DEFERRED_PROPOSALS_MAX: usize = 1_000;
+pub(crate) const DEFERRED_PROPOSALS_MAX: usize = 1_000;
 /// Bytes of the entries in deferred proposals. Beyond this limit the newest proposals are dropped.
-pub const DEFERRED_PROPOSALS_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const DEFERRED_PROPOSALS_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of entries that wait for a follower's disk. Beyond this limit the follower drops append messages, and the
 /// leader sends them again.
-pub const PENDING_WRITES_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const PENDING_WRITES_BYTES_MAX: u64 = 64 << 20;
 /// The longest context of a read index request, in bytes. A longer one is dropped, because the leader repeats the
 /// context in its heartbeats to all members. The contexts of etcd and detcd have 8 bytes.
-pub const READ_CONTEXT_BYTES_MAX: usize = 64;
+pub(crate) const READ_CONTEXT_BYTES_MAX: usize = 64;
 /// The largest entry that a peer may send, in bytes. A message with a larger one is dropped, because the entry must fit
 /// into one record of the log and into one message.
-pub const ENTRY_BYTES_MAX: usize = 65 << 20;
+pub(crate) const ENTRY_BYTES_MAX: usize = 65 << 20;
 
 // # Log and snapshots
 
@@ -266,19 +266,19 @@ pub const ENTRY_BYTES_MAX: usize = 65 << 20;
 pub const LOG_TAIL_BYTES: u64 = 8 << 20;
 /// The applied entries in memory (see [`LOG_TAIL_BYTES`]) are also limited to the size of the store divided by this
 /// number. A small store needs few of them, because its snapshot is cheap to send.
-pub const LOG_TAIL_SNAPSHOT_DIVISOR: u64 = 32;
+pub(crate) const LOG_TAIL_SNAPSHOT_DIVISOR: u64 = 32;
 /// The number of bytes of applied entries that may stay in memory however small the store is. It is a floor for the
 /// limit that [`LOG_TAIL_SNAPSHOT_DIVISOR`] sets.
-pub const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
+pub(crate) const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
 /// While a live follower still needs older entries, the leader keeps up to this many times the usual amount of applied
 /// entries in memory. For a store of 16 to 256 MiB, that is half of the store's size.
-pub const LOG_TAIL_LEADER_FACTOR: u64 = 16;
+pub(crate) const LOG_TAIL_LEADER_FACTOR: u64 = 16;
 /// Bytes of committed entries that a starting member keeps in memory. Older entries are applied while the member is
 /// still reading its log.
 pub const RECOVERED_TAIL_BYTES: u64 = 2 << 20;
 /// Bytes of all entries in memory. Beyond this limit writes fail with "too many requests". A member gets that far if a
 /// command takes very long to apply, because all entries after it stay in memory.
-pub const LOG_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const LOG_BYTES_MAX: u64 = 1 << 30;
 /// Bytes in a segment of the WAL, after which the log continues in a new segment (etcd's value).
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 /// The number of segments of the write-ahead log that stay on disk even if they are obsolete (etcd's default). Older
@@ -287,7 +287,7 @@ pub const SEGMENTS_KEPT: usize = 5;
 /// The number of snapshot files that stay on disk even if they are obsolete (etcd's default). Older ones are deleted.
 pub const SNAPSHOTS_KEPT: usize = 5;
 /// The largest record of the write-ahead log, in bytes. The reader reports a larger one as corruption.
-pub const RECORD_BYTES_MAX: usize = 128 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 128 << 20;
 /// Bytes of log since the last checkpoint after which the next one is due, provided that
 /// [`CHECKPOINT_SNAPSHOT_DIVISOR`] allows it too.
 pub const CHECKPOINT_BYTES: u64 = 256 << 20;
@@ -298,12 +298,12 @@ pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
 /// apply its log first, because a checkpoint made earlier would soon be obsolete.
 pub const CHECKPOINT_BACKLOG_MAX: u64 = 16 << 10;
 /// The time after a failed checkpoint until the next attempt, in milliseconds.
-pub const CHECKPOINT_RETRY_MS: u64 = 10_000;
+pub(crate) const CHECKPOINT_RETRY_MS: u64 = 10_000;
 /// The time without progress after which a snapshot transfer is aborted, in milliseconds.
-pub const SNAPSHOT_STALL_TIMEOUT_MS: u64 = 5_000;
+pub(crate) const SNAPSHOT_STALL_TIMEOUT_MS: u64 = 5_000;
 /// The time that a follower has to check a complete snapshot, in milliseconds. After that the leader counts the
 /// transfer as failed.
-pub const SNAPSHOT_ANSWER_TIMEOUT_MS: u64 = 120_000;
+pub(crate) const SNAPSHOT_ANSWER_TIMEOUT_MS: u64 = 120_000;
 /// The largest raft message that precedes a snapshot, in bytes. It holds the membership. A larger one is rejected
 /// together with its snapshot.
 pub const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -313,39 +313,39 @@ pub const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The most learners in a cluster, by default. Adding one more fails with "too many learner members".
 pub const LEARNERS_MAX: usize = 1;
 /// The part of the leader's log that a learner must have, in percent, before it can be promoted (etcd's value).
-pub const PROMOTABLE_LOG_PERCENT: u64 = 90;
+pub(crate) const PROMOTABLE_LOG_PERCENT: u64 = 90;
 /// The time that a conf change may wait for consensus, in milliseconds. After that the request fails with "request
 /// timed out".
-pub const CONF_CHANGE_TIMEOUT_MS: u64 = 30_000;
+pub(crate) const CONF_CHANGE_TIMEOUT_MS: u64 = 30_000;
 /// The longest time, in milliseconds, that a removed member keeps running while it waits for proof that another member
 /// knows the removal is committed. Until the others know that, they may need its vote.
-pub const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
+pub(crate) const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
 /// The time for which a joining member keeps asking its peers for the list of members, in milliseconds. If it has no
 /// answer by then, it fails to start.
-pub const JOIN_TIMEOUT_MS: u64 = 30_000;
+pub(crate) const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// The time that a connection to a peer must exist, in milliseconds, before the peer counts as healthy (etcd's value).
-pub const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
+pub(crate) const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
 
 // # Watches
 
 /// Bytes of undelivered events on one watch stream. Beyond this limit the stream's watches stop getting events as they
 /// happen, and instead read them from the store's history as fast as the client takes them.
-pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
+pub(crate) const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
 /// The number of watch updates that wait on one stream. Beyond this limit the node reads no further requests from that
 /// stream.
-pub const WATCH_UPDATES_MAX: usize = 1_000;
+pub(crate) const WATCH_UPDATES_MAX: usize = 1_000;
 /// The most watch updates that one step emits for one change. Watches that are behind have a separate limit of the same
 /// size. Later steps emit the remaining updates. Without the limit, other requests would wait while a change is sent on
 /// thousands of streams.
-pub const WATCH_UPDATES_PER_STEP_MAX: usize = 25;
+pub(crate) const WATCH_UPDATES_PER_STEP_MAX: usize = 25;
 /// The most requests that the node reads in a row from one watch stream, before it returns to sending updates.
 pub const WATCH_REQUESTS_IN_FLIGHT_MAX: usize = 100;
 /// The most records and events in one slice of history that is read for watches that are behind. To finish a revision,
 /// a slice may grow to four times this number. The events of an even larger revision arrive in several parts.
-pub const WATCH_SLICE_RECORDS_MAX: usize = 1_000;
+pub(crate) const WATCH_SLICE_RECORDS_MAX: usize = 1_000;
 /// The most bytes of events in one slice of history that is read for watches that are behind. It works like
 /// [`WATCH_SLICE_RECORDS_MAX`].
-pub const WATCH_SLICE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const WATCH_SLICE_BYTES_MAX: usize = 1 << 20;
 /// The interval between progress notifications of a watch without events, in milliseconds (etcd's default).
 pub const WATCH_PROGRESS_MS: u64 = 600_000;
 
@@ -383,7 +383,7 @@ pub const LISTENER_OWN_CONNECTIONS: usize = 4;
 /// connection is closed after its first answer.
 pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;
 /// The time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
-pub const PEER_READ_TIMEOUT_MS: u64 = 5_000;
+pub(crate) const PEER_READ_TIMEOUT_MS: u64 = 5_000;
 /// The most peers that a member dials although its log does not list them as members yet. Additional unlisted peers are
 /// ignored. Such peers exist because a new member may send its first message before this member has the entry that
 /// added it.
@@ -391,23 +391,23 @@ pub const REMOTES_MAX: usize = 64;
 /// The time, in milliseconds, for which a disagreement with a peer about a data directory must persist before this
 /// member stops. For example, the peer may know this member with a different directory. The delay gives a quorum of
 /// other peers time to accept this member. See `Conflict` in `node/src/peers/identity.rs`.
-pub const DIRECTORY_CONFLICT_MS: u64 = 1_000;
+pub(crate) const DIRECTORY_CONFLICT_MS: u64 = 1_000;
 /// If a member has had no stream to a peer for this many milliseconds, it sends its raft messages to that peer as
 /// separate HTTP requests.
-pub const PEER_WITHOUT_STREAM_MS: u64 = 1_000;
+pub(crate) const PEER_WITHOUT_STREAM_MS: u64 = 1_000;
 /// The shortest time between two attempts to reach a peer, in milliseconds.
-pub const PEER_REDIAL_MS: u64 = 100;
+pub(crate) const PEER_REDIAL_MS: u64 = 100;
 /// The largest raft message of a peer, in bytes. A larger one closes the stream.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// The most bytes that are read from a peer's connection at once. Nothing more is read until they are processed.
 pub const PEER_READ_BUFFER_BYTES: usize = 64 << 10;
 /// Bytes of messages that wait for one peer. Beyond this limit messages are dropped and raft learns that the peer is
 /// unreachable.
-pub const PEER_QUEUE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const PEER_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The time that the machine of a peer has to accept a connection, in milliseconds, in addition to an election timeout
 /// (etcd's value). After that the member dials again. The kernel alone would wait longer and longer between its
 /// attempts.
-pub const PEER_CONNECT_TIMEOUT_MS: u64 = 1_000;
+pub(crate) const PEER_CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// The idle time after which the kernel sends a TCP keepalive probe, and the time between two probes, in seconds
 /// (etcd's value).
 pub const TCP_PROBE_SECONDS: u64 = 30;

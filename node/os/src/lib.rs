@@ -9,7 +9,7 @@ pub mod net;
 pub mod process_stats;
 pub mod profile;
 pub mod resolver;
-pub mod socket;
+mod socket;
 pub mod tcp;
 pub mod threads;
 pub mod tls;

@@ -66,7 +66,7 @@ pub fn share_main_arena() {
 
 /// Turns huge pages on if the member is about to read a large file and does not serve clients yet. Call this before the
 /// read, with the size of the file.
-pub fn expect_file(bytes: u64) {
+pub(crate) fn expect_file(bytes: u64) {
     let serves = SERVES.lock();
     if bytes >= LARGE_FILE_BYTES && !*serves {
         restore_huge_pages();

@@ -69,7 +69,7 @@ pub fn to_protobuf(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stri
 
 /// Converts a protobuf message to JSON. As in etcd, fields have their names from the `.proto` files, and fields with
 /// their default value are left out.
-pub fn from_protobuf(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>, prost::DecodeError> {
+pub(crate) fn from_protobuf(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>, prost::DecodeError> {
     const OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
     let message = DynamicMessage::decode(kind, message)?;
     let mut text = Vec::new().writer();

@@ -261,7 +261,7 @@ impl Config {
 
     /// Returns the largest request that this member accepts from its clients, in bytes. The limit for requests from
     /// peers does not depend on any flag.
-    pub fn request_bytes_accepted(&self) -> usize {
+    pub(crate) fn request_bytes_accepted(&self) -> usize {
         self.request_bytes_max.min(limits::CHOSEN_REQUEST_BYTES_MAX)
     }
 

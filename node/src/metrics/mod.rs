@@ -166,7 +166,7 @@ impl Metrics {
         self.peers.lock().entry(id).or_default().clone()
     }
 
-    pub fn forget_peer(&self, id: MemberId) {
+    pub(crate) fn forget_peer(&self, id: MemberId) {
         self.peers.lock().remove(&id);
     }
 
@@ -208,44 +208,44 @@ impl Metrics {
     }
 
     /// Records that a received snapshot was dropped because it is not needed.
-    pub fn snapshot_dropped(&self) {
+    pub(crate) fn snapshot_dropped(&self) {
         self.is_installing.store(0, Relaxed);
     }
 
     /// Records that a client renews a lease or asks about one. Renewals count only on the leader, to which other
     /// members forward them.
-    pub fn lease_called(&self, renews: bool) {
+    pub(crate) fn lease_called(&self, renews: bool) {
         let is_renewal = renews && self.is_leader.load(Relaxed) == 1;
         self.renewed_leases.fetch_add(u64::from(is_renewal), Relaxed);
     }
 
     /// Records that a range outside a transaction was answered.
-    pub fn range_read(&self, is_good: bool, took: Duration) {
+    pub(crate) fn range_read(&self, is_good: bool, took: Duration) {
         self.ranges.fetch_add(1, Relaxed);
         let Operations { ranges, failed_ranges, .. } = &self.operations;
         (if is_good { ranges } else { failed_ranges }).record(took);
     }
 
     /// Records a read-only transaction with this many ranges.
-    pub fn txn_read(&self, ranges: usize) {
+    pub(crate) fn txn_read(&self, ranges: usize) {
         self.ranges.fetch_add(ranges as u64, Relaxed);
         self.read_txns.fetch_add(u64::from(ranges > 1), Relaxed);
     }
 
-    pub fn watch_updated(&self, payload: &Payload) {
+    pub(crate) fn watch_updated(&self, payload: &Payload) {
         if let Payload::Events(events) = payload {
             self.watch_events.fetch_add(events.len() as u64, Relaxed);
         }
     }
 
     /// Records how many watches lag behind the store, and how many events wait to be sent on their streams.
-    pub fn watches_counted(&self, slow_watches: usize, pending_events: usize) {
+    pub(crate) fn watches_counted(&self, slow_watches: usize, pending_events: usize) {
         self.slow_watches.store(slow_watches as u64, Relaxed);
         self.pending_events.store(pending_events as u64, Relaxed);
     }
 
     /// Records that a linearizable read was answered.
-    pub fn read_answered(&self, error: Option<RequestError>) {
+    pub(crate) fn read_answered(&self, error: Option<RequestError>) {
         match error {
             None | Some(RequestError::Stopped) => {}
             Some(RequestError::Timeout) => drop(self.slow_reads.fetch_add(1, Relaxed)),
@@ -254,7 +254,7 @@ impl Metrics {
     }
 
     /// Records that this leader sends a heartbeat. As in etcd, it counts as late after two intervals.
-    pub fn heartbeat_sent(&self, to: MemberId, term: Term, now: Duration) {
+    pub(crate) fn heartbeat_sent(&self, to: MemberId, term: Term, now: Duration) {
         let before = self.heartbeats.lock().insert(to, (term, now));
         let is_late =
             |(then, at): (Term, Duration)| then == term && now.saturating_sub(at) > 2 * self.heartbeat_interval;
@@ -315,13 +315,13 @@ impl Metrics {
     }
 
     /// Records that this many bytes were written to the WAL and synced.
-    pub fn log_synced(&self, bytes: u64, took: Duration) {
+    pub(crate) fn log_synced(&self, bytes: u64, took: Duration) {
         self.log_bytes.fetch_add(bytes, Relaxed);
         self.fsync.record(took);
     }
 
     /// Records how long the driver worked for one wake-up.
-    pub fn driver_ran(&self, time: Duration) {
+    pub(crate) fn driver_ran(&self, time: Duration) {
         self.driver_steps.record(time);
         if time > SLOW_STEP {
             self.slow_steps.fetch_add(1, Relaxed);

@@ -28,7 +28,7 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 
 /// Starts a task, and returns a receiver for its result. There is no result if the task panics, or ends with its
 /// process.
-pub fn spawn_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Receiver<T> {
+pub(crate) fn spawn_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Receiver<T> {
     let (sender, result) = oneshot::channel();
     spawn(async move { drop(sender.send(task.await)) });
     result

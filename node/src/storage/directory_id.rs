@@ -221,19 +221,19 @@ impl DirectoryId {
 
     /// Returns whether this directory's member has run as etcd, and no quorum has accepted it since. No peer knows its
     /// identity then.
-    pub fn is_just_from_etcd(&self) -> bool {
+    pub(crate) fn is_just_from_etcd(&self) -> bool {
         let content = self.content.lock();
         content.from_etcd && !content.accepted
     }
 
-    pub async fn set_accepted(&self) -> io::Result<()> {
+    pub(crate) async fn set_accepted(&self) -> io::Result<()> {
         self.change(|content| content.accepted = true).await
     }
 
     /// Forgets the runs beyond `RUNS_MAX`. Call this only once a quorum has accepted this run for some time. Otherwise
     /// an older copy that is refused and restarted again and again would forget runs too, and could then no longer tell
     /// that it is an older copy.
-    pub async fn forget_old_runs(&self) -> io::Result<()> {
+    pub(crate) async fn forget_old_runs(&self) -> io::Result<()> {
         self.change(|content| {
             let old = content.runs.len().saturating_sub(RUNS_MAX);
             content.runs.drain(..old);
@@ -248,7 +248,7 @@ impl DirectoryId {
 
     /// Marks the data as no longer confirmed by a comparison, because this member may now use a peer's snapshot with
     /// this index.
-    pub async fn take_copy(&self, index: Index) -> io::Result<()> {
+    pub(crate) async fn take_copy(&self, index: Index) -> io::Result<()> {
         self.change(|content| {
             content.confirmed = false;
             let mut until = self.copied_until.lock();
@@ -299,7 +299,7 @@ impl DirectoryId {
     /// Remembers the members that are not known yet, and the run of `sender`. They are durable when this returns
     /// `Ok(true)`. Returns `false`, and remembers nothing, if one of the members is already known with another
     /// directory. Forgets removed members, because their ids are never reused.
-    pub async fn remember(
+    pub(crate) async fn remember(
         &self,
         told: &Identities,
         sender: Option<Sender>,

@@ -38,7 +38,7 @@
 //!
 //! This module may use `config`, `error`, `long_work`, `metrics` and `runtime`.
 mod catch_up;
-pub mod checkpoint;
+pub(crate) mod checkpoint;
 pub mod directory_id;
 mod disk;
 pub(crate) mod repair;
@@ -185,7 +185,7 @@ impl Storage {
     }
 
     /// Returns the number of bytes of log that a restart would have to read.
-    pub fn log_bytes(&self) -> u64 {
+    pub(crate) fn log_bytes(&self) -> u64 {
         self.wal.bytes_since_snapshot()
     }
 

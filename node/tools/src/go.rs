@@ -17,7 +17,7 @@ const ESCAPES: [(char, char); 9] = [
 ];
 
 /// Quotes bytes as Go's `%q` does.
-pub fn quote(bytes: &[u8]) -> String {
+pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::from('"');
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -43,7 +43,7 @@ fn is_printable(c: char) -> bool {
 
 /// Parses the Go string literal, in double quotes or backquotes, at the start of `text`. Returns its content and the
 /// rest of `text`.
-pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+pub(crate) fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let Some(raw) = text.strip_prefix(b"`") {
         let end = raw.iter().position(|byte| *byte == b'`')?;
         return Some((raw[..end].to_vec(), &raw[end + 1..]));
@@ -87,7 +87,7 @@ fn unescape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Parses an integer. With radix 0, the prefix of the text decides the base, as it does for flags.
-pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
+pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
     let parsed = match radix {
         0 => parse_integer(text).ok_or(IntErrorKind::InvalidDigit),
         _ => i128::from_str_radix(text, radix).map_err(|error| *error.kind()),
@@ -97,7 +97,7 @@ pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 }
 
 /// Reads a list as the flags of etcd's tools do: as a line of CSV, whose fields may be quoted.
-pub fn parse_list(text: &str) -> Vec<String> {
+pub(crate) fn parse_list(text: &str) -> Vec<String> {
     let mut fields = Vec::new();
     let mut field = String::new();
     let mut is_quoted = false;
@@ -117,7 +117,7 @@ pub fn parse_list(text: &str) -> Vec<String> {
 }
 
 /// Reads the id of a member.
-pub fn parse_hex(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_hex(text: &str) -> Result<u64, String> {
     u64::from_str_radix(text, 16).map_err(|error| not_a_number("ParseUint", text, error.kind()))
 }
 

@@ -6,9 +6,4 @@ mod report;
 pub mod rows;
 mod totals;
 
-pub use self::{
-    publish::publish,
-    report::terminal,
-    rows::Row,
-    totals::{Group, Totals},
-};
+pub use self::{publish::publish, report::terminal, rows::Row, totals::Totals};

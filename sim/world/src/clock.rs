@@ -114,7 +114,7 @@ impl SimClock {
     }
 
     /// Sets the clock's own drift, in microseconds per second. It must be above -1,000,000.
-    pub fn set_drift(&self, ppm: i32) {
+    pub(crate) fn set_drift(&self, ppm: i32) {
         assert!(i64::from(ppm) > -MILLION, "a clock that stands still would never end a sleep");
         self.change_rate(|state| state.own_ppm = i64::from(ppm));
     }

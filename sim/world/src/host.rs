@@ -114,7 +114,7 @@ pub struct Unobserved {
 
 impl Unobserved {
     /// Whether the process takes part in a cluster.
-    pub fn has_cluster(&self) -> bool {
+    pub(crate) fn has_cluster(&self) -> bool {
         self.has_cluster.load(Relaxed)
     }
 

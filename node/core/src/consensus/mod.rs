@@ -272,13 +272,13 @@ impl Consensus {
         Index(self.raft.raft_log.committed)
     }
 
-    pub fn last_index(&self) -> Index {
+    pub(crate) fn last_index(&self) -> Index {
         Index(self.raft.raft_log.last_index())
     }
 
     /// Whether this leader has committed an entry of its own term. Only then does it know everything that earlier
     /// leaders committed.
-    pub fn committed_in_term(&self) -> bool {
+    pub(crate) fn committed_in_term(&self) -> bool {
         self.role() == Role::Leader && self.raft.commit_to_current_term()
     }
 
@@ -288,7 +288,7 @@ impl Consensus {
     }
 
     /// The batch that makes a received snapshot durable. `None` if there is none, or if it is durable.
-    pub fn snapshot_batch(&self) -> Option<PersistId> {
+    pub(crate) fn snapshot_batch(&self) -> Option<PersistId> {
         self.snapshot_batch
     }
 
@@ -303,7 +303,7 @@ impl Consensus {
     }
 
     /// The target of the leader transfer that is under way.
-    pub fn transferee(&self) -> Option<MemberId> {
+    pub(crate) fn transferee(&self) -> Option<MemberId> {
         self.raft.lead_transferee.map(MemberId)
     }
 
@@ -472,7 +472,7 @@ impl Consensus {
     /// Handles a snapshot message after the snapshot itself was received. Returns whether this member needs the
     /// snapshot. If it does, the next ready writes the snapshot's WAL record, and the snapshot replaces the state
     /// machine once that record is durable.
-    pub fn step_snapshot(&mut self, message: Message) -> bool {
+    pub(crate) fn step_snapshot(&mut self, message: Message) -> bool {
         let message = message.0;
         let index = message.get_snapshot().get_metadata().index;
         if message.msg_type != MessageType::MsgSnapshot || !self.accepts(&message) {
@@ -501,7 +501,7 @@ impl Consensus {
     }
 
     /// Reports that messages to this member were lost.
-    pub fn report_unreachable(&mut self, member: MemberId) {
+    pub(crate) fn report_unreachable(&mut self, member: MemberId) {
         self.raft.tell(MessageType::MsgUnreachable, member);
     }
 
@@ -510,26 +510,26 @@ impl Consensus {
     ///
     /// A quorum has the entry, but the disk of this member may still be writing it. So a leader's slow disk delays no
     /// answer as long as its followers are fast.
-    pub fn next_committed(&self, applied: Index) -> Option<Entry> {
+    pub(crate) fn next_committed(&self, applied: Index) -> Option<Entry> {
         // `noted_commit` is the commit index as of the last ready. Use it because the WAL writes of that ready have
         // already been started.
         if applied < self.noted_commit { self.raft.store().entry(applied.0 + 1) } else { None }
     }
 
     /// The data of all normal entries after `applied`, whether they are committed or not.
-    pub fn commands_after(&self, applied: Index) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn commands_after(&self, applied: Index) -> impl Iterator<Item = &[u8]> {
         let unstable = &self.raft.raft_log.unstable;
         let newest = unstable.entries.iter().filter(|entry| entry.entry_type == EntryType::EntryNormal);
         self.raft.store().commands(applied.0, unstable.offset - 1).chain(newest.map(|entry| &entry.data[..]))
     }
 
     /// Whether [`Consensus::next_committed`] returns an entry.
-    pub fn has_committed_after(&self, applied: Index) -> bool {
+    pub(crate) fn has_committed_after(&self, applied: Index) -> bool {
         applied < self.noted_commit && self.raft.store().has(applied.0 + 1)
     }
 
     /// Records that the state machine is now at this index and term, by applying entries or by installing a snapshot.
-    pub fn set_applied(&mut self, index: Index, term: Term) {
+    pub(crate) fn set_applied(&mut self, index: Index, term: Term) {
         self.raft.mut_store().applied = (index.0, term.0);
         self.report_applied();
     }
@@ -560,7 +560,7 @@ impl Consensus {
 
     /// Compacts the log in memory to `tail_bytes`. A leader keeps up to `tail_bytes_max` if an active follower still
     /// needs the entries. Returns the index up to which the log was compacted, or `None` if nothing changed.
-    pub fn compact_log(&mut self, tail_bytes: u64, tail_bytes_max: u64) -> Option<Index> {
+    pub(crate) fn compact_log(&mut self, tail_bytes: u64, tail_bytes_max: u64) -> Option<Index> {
         let raft = &self.raft;
         let log = &raft.raft_log.store;
         // Let the log grow by a quarter first, so that not every step compacts a few entries.

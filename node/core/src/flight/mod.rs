@@ -100,21 +100,21 @@ mod kind {
     pub const TIME: u64 = 0;
     pub const MARK: u64 = 1;
     pub const APPLIED: u64 = 2;
-    pub const INBOX_EMPTY: u64 = 3;
-    pub const TICK: u64 = 4;
+    pub(crate) const INBOX_EMPTY: u64 = 3;
+    pub(crate) const TICK: u64 = 4;
     pub const MESSAGE: u64 = 5;
-    pub const UNREACHABLE: u64 = 6;
-    pub const PROPOSE: u64 = 7;
+    pub(crate) const UNREACHABLE: u64 = 6;
+    pub(crate) const PROPOSE: u64 = 7;
     pub const CONF_CHANGE: u64 = 8;
     pub const TRANSFER: u64 = 9;
     pub const SNAPSHOT: u64 = 10;
-    pub const SNAPSHOT_SENT: u64 = 11;
+    pub(crate) const SNAPSHOT_SENT: u64 = 11;
     pub const READ: u64 = 12;
-    pub const PERSISTED: u64 = 13;
+    pub(crate) const PERSISTED: u64 = 13;
     pub const LEASE: u64 = 14;
     pub const WATCH: u64 = 15;
-    pub const STOP: u64 = 16;
-    pub const PREVIEWED: u64 = 17;
+    pub(crate) const STOP: u64 = 16;
+    pub(crate) const PREVIEWED: u64 = 17;
 }
 
 /// Saves the tag of a kind, and then the fields.

@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
 
     /// Makes the writer flush its buffer to `sink` from time to time, so that a large image needs little memory. The
     /// bytes written after the last flush stay in the buffer.
-    pub fn spilling(self, sink: Sink<'a>) -> Writer<'a> {
+    pub(crate) fn spilling(self, sink: Sink<'a>) -> Writer<'a> {
         Writer { sink: Some(sink), ..self }
     }
 
@@ -111,13 +111,13 @@ impl<'a> Reader<'a> {
 
     /// Creates a reader for an image that was written in the given format. Fields that later formats added are not
     /// read.
-    pub fn of_format(bytes: &'a [u8], format: u64) -> Reader<'a> {
+    pub(crate) fn of_format(bytes: &'a [u8], format: u64) -> Reader<'a> {
         Reader { rest: bytes, depth: 0, format }
     }
 
     /// Reads a field that was added in `format`. If the image has an earlier format, returns the default `before`
     /// instead.
-    pub fn load_since<T: Image>(&mut self, format: u64, before: T) -> Result<T, ImageError> {
+    pub(crate) fn load_since<T: Image>(&mut self, format: u64, before: T) -> Result<T, ImageError> {
         if self.format < format { Ok(before) } else { self.load() }
     }
 

@@ -116,7 +116,7 @@ impl Leases {
     }
 
     /// Notes how many seconds a lease has left, if it exists.
-    pub fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
+    pub(crate) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.by_id.get_mut(&id) {
             lease.remaining = remaining;
         }
@@ -156,7 +156,7 @@ impl Leases {
     }
 
     /// Moves `key` from one lease to another. Either may be 0, "no lease".
-    pub fn move_key(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
+    pub(crate) fn move_key(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
         if from == to {
             return;
         }

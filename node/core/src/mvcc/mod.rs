@@ -68,7 +68,7 @@ impl Position {
 }
 
 /// The compacted revision of a store that was never compacted. A client can compact it at revision 0, as in etcd.
-pub const NEVER_COMPACTED: Revision = Revision(-1);
+pub(crate) const NEVER_COMPACTED: Revision = Revision(-1);
 
 /// The store; see the module's documentation. A clone is a read-only view by convention.
 #[derive(Debug, Clone)]
@@ -160,17 +160,17 @@ impl Store {
     }
 
     /// All records from `position` on, in the order of history.
-    pub fn versions_from(&self, position: Position) -> impl Iterator<Item = &Record> {
+    pub(crate) fn versions_from(&self, position: Position) -> impl Iterator<Item = &Record> {
         self.log.range(Bound::Included(position), Bound::Unbounded)
     }
 
     /// All records after `position`, in the order of history.
-    pub fn versions_after(&self, position: Position) -> impl Iterator<Item = &Record> {
+    pub(crate) fn versions_after(&self, position: Position) -> impl Iterator<Item = &Record> {
         self.log.range(Bound::Excluded(position), Bound::Unbounded)
     }
 
     /// Checks that `revision` can be read. 0 and below mean the current revision.
-    pub fn check_revision(&self, revision: Revision) -> Result<(), RequestError> {
+    pub(crate) fn check_revision(&self, revision: Revision) -> Result<(), RequestError> {
         if revision > self.revision {
             Err(RequestError::FutureRevision)
         } else if revision.0 > 0 && revision < self.compacted {

@@ -224,7 +224,7 @@ impl Replica {
     }
 
     /// The term and the commit index, which are cheaper to get than the whole [`Replica::status`].
-    pub fn term_and_commit(&self) -> (Term, Index) {
+    pub(crate) fn term_and_commit(&self) -> (Term, Index) {
         (self.consensus.term(), self.consensus.committed())
     }
 

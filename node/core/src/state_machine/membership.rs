@@ -35,7 +35,7 @@ mod id {
 
     use crate::types::MemberId;
 
-    pub fn serialize<S: Serializer>(id: &MemberId, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(id: &MemberId, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u64(id.0)
     }
 
@@ -197,7 +197,7 @@ impl Membership {
     }
 
     /// Marks an id as removed. Does nothing if the id belongs to a current member.
-    pub fn mark_removed(&mut self, id: MemberId) {
+    pub(crate) fn mark_removed(&mut self, id: MemberId) {
         if !self.members.contains_key(&id) {
             self.removed.insert(id);
         }
@@ -232,21 +232,21 @@ impl Membership {
     /// Whether the started voters still form a quorum after a new voter is added, which has not started yet. A cluster
     /// with one voter may always grow, because there is no other way to get a second one. etcd's check is
     /// `IsReadyToAddVotingMember`.
-    pub fn could_gain_voter(&self) -> bool {
+    pub(crate) fn could_gain_voter(&self) -> bool {
         let (voters, started) = (self.voters().count(), self.voters().filter(|member| member.is_started()).count());
         (voters, started) == (1, 1) || started > voters.div_ceil(2)
     }
 
     /// Like [`Membership::could_gain_voter`] for the promotion of a learner, which counts as started. etcd's check is
     /// `IsReadyToPromoteMember`.
-    pub fn could_promote(&self) -> bool {
+    pub(crate) fn could_promote(&self) -> bool {
         let (voters, started) = (self.voters().count(), self.voters().filter(|member| member.is_started()).count());
         started + 1 > voters.div_ceil(2)
     }
 
     /// Whether the started voters still form a quorum without this member. It is false for the last voter. etcd's check
     /// is `IsReadyToRemoveVotingMember`.
-    pub fn could_lose_voter(&self, id: MemberId) -> bool {
+    pub(crate) fn could_lose_voter(&self, id: MemberId) -> bool {
         let rest = || self.voters().filter(|member| member.id != id);
         let (voters, started) = (rest().count(), rest().filter(|member| member.is_started()).count());
         started > voters / 2

@@ -188,7 +188,7 @@ impl StateMachine {
 
     /// Sets the applied term to `term`, the term that the log has for the last applied entry, if the backend's term is
     /// missing or greater. It is missing in files of etcd 3.4, and a greater one means that the file is damaged.
-    pub fn fix_applied_term(&mut self, term: Term) {
+    pub(crate) fn fix_applied_term(&mut self, term: Term) {
         if self.applied_term == Term(0) || self.applied_term > term {
             self.applied_term = term;
         }

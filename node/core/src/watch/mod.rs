@@ -379,7 +379,7 @@ impl WatchHub {
     }
 
     /// Starts a round of periodic progress notifications, unless one is under way. [`WatchHub::catch_up`] sends them.
-    pub fn begin_progress_round(&mut self) {
+    pub(crate) fn begin_progress_round(&mut self) {
         self.progress_from.get_or_insert(0);
     }
 
@@ -421,7 +421,7 @@ impl WatchHub {
     }
 
     /// Tells the hub that the store has changes after `revision` that were not passed to [`WatchHub::applied`].
-    pub fn changed_since(&mut self, revision: Revision) {
+    pub(crate) fn changed_since(&mut self, revision: Revision) {
         self.unchecked.get_or_insert(Position::start_of(Revision(revision.0 + 1)));
     }
 
@@ -431,7 +431,7 @@ impl WatchHub {
     }
 
     /// The number of watches that lag behind the store. This looks at every stream, and at every group that is behind.
-    pub fn count_slow(&self, store: &Store) -> usize {
+    pub(crate) fn count_slow(&self, store: &Store) -> usize {
         let after = Position::start_of(Revision(store.revision().0 + 1));
         let behind = self.behind.range(..(after, 0)).filter_map(|need| self.behind.get(need));
         let groups = behind.chain(self.delivery.as_ref().map(Delivery::group));

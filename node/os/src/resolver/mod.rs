@@ -34,7 +34,7 @@ pub async fn services(name: &str) -> io::Result<Vec<(u16, String)>> {
 }
 
 /// Returns the names in all PTR records of an address. `getnameinfo` gives only the first.
-pub async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
+pub(crate) async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
     records(&reverse_name(address), TYPE::PTR, |record| match record {
         RData::PTR(name) => Some(name.to_string()),
         _ => None,

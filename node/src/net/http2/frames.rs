@@ -5,7 +5,7 @@ pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The number of bytes of a frame before its payload.
 pub const HEAD_BYTES: usize = 9;
 /// The largest payload of a frame that h2 accepts by default, in bytes.
-pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 // These are the kinds of frames.
 pub const DATA: u8 = 0;

@@ -154,7 +154,7 @@ impl Snapshots {
 
     /// Removes the files that earlier processes left unfinished. Call it after the checks, because a member that
     /// refuses to start promises that it has changed nothing.
-    pub async fn remove_temporary_files(&self) -> Result<(), Failure> {
+    pub(crate) async fn remove_temporary_files(&self) -> Result<(), Failure> {
         let dir = &self.dir;
         let names = std::mem::take(&mut *self.shared.unfinished.lock());
         for name in &names {
@@ -171,7 +171,7 @@ impl Snapshots {
     }
 
     /// Returns whether the directory has a snapshot from which a member restarts.
-    pub async fn has_snapshot(&self) -> Result<bool, Failure> {
+    pub(crate) async fn has_snapshot(&self) -> Result<bool, Failure> {
         let names = self.names().await.map_err(|error| failed("list", &self.dir, error))?;
         Ok(has_db(&names))
     }
@@ -195,7 +195,7 @@ impl Snapshots {
 
     /// Loads the snapshot that is probably in use, before the log is read. Changes nothing. Returns `None` if only the
     /// log can tell which one is in use.
-    pub async fn preload(&self) -> Option<Result<Loaded, Failure>> {
+    pub(crate) async fn preload(&self) -> Option<Result<Loaded, Failure>> {
         let names = self.names().await.ok()?;
         let has_received = names.iter().any(|name| snap::parse_db_name(name).is_some());
         let is_likely = !has_received && has_db(&names);
@@ -204,7 +204,7 @@ impl Snapshots {
 
     /// Loads the snapshot in use. `start` is the index after which the log begins, `preloaded` the result of
     /// [`Snapshots::preload`]. Changes nothing.
-    pub async fn load_in_use(
+    pub(crate) async fn load_in_use(
         &self,
         start: Index,
         preloaded: Option<Result<Loaded, Failure>>,
@@ -258,7 +258,7 @@ impl Snapshots {
 
     /// Returns whether `db` can pass for a complete backup, because it is not marked as the checkpoint of a running
     /// member. That is the case if this member wrote it as it stopped, or if etcd wrote it.
-    pub fn claims_to_be_complete(&self) -> bool {
+    pub(crate) fn claims_to_be_complete(&self) -> bool {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
 
@@ -293,7 +293,7 @@ impl Snapshots {
     }
 
     /// Makes a received snapshot the one in use. Its WAL record must be durable.
-    pub async fn install_received(&mut self, index: Index) -> io::Result<()> {
+    pub(crate) async fn install_received(&mut self, index: Index) -> io::Result<()> {
         let _renaming = self.shared.renaming.lock().await;
         self.rename_to_db(&self.dir.join(snap::db_name(index))).await?;
         self.disk.sync_dir(&self.dir).await?;
@@ -424,7 +424,7 @@ impl Snapshots {
 
     /// Removes the oldest `.snap` files beyond the number to keep, except the file of the snapshot in use. It runs
     /// after a new checkpoint, so it also removes the checksum files that an earlier release wrote for older snapshots.
-    pub async fn purge(&self) -> io::Result<()> {
+    pub(crate) async fn purge(&self) -> io::Result<()> {
         let names = self.names().await?;
         for name in names.iter().filter(|name| earlier::is_checksum_file(name)) {
             self.remove(name).await?;

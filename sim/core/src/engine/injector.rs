@@ -260,7 +260,7 @@ impl Injector {
     }
 
     /// Injects the faults that last until `end`, when the run is over.
-    pub fn inject_lasting(&self, end: Duration) {
+    pub(crate) fn inject_lasting(&self, end: Duration) {
         let now = self.context.time.now();
         for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
             let targets = self.choose(planned);
@@ -272,7 +272,7 @@ impl Injector {
     }
 
     /// Waits until every fault has ended.
-    pub async fn wait_for_end(&self) {
+    pub(crate) async fn wait_for_end(&self) {
         while !self.context.state.lock().active.is_empty() {
             self.context.sleep(Duration::from_millis(10)).await;
         }

@@ -89,7 +89,7 @@ pub struct EarlyEnds {
 }
 
 impl State {
-    pub fn is_told_to_end(&self, id: &str) -> bool {
+    pub(crate) fn is_told_to_end(&self, id: &str) -> bool {
         self.early_ends.as_ref().is_some_and(|ends| ends.all || ends.ids.contains(id))
     }
 }
@@ -119,7 +119,7 @@ impl Context {
     }
 
     /// Whether a fault has damaged or replaced this machine's disk, or may do so now.
-    pub fn may_have_other_data(&self, number: NodeNumber) -> bool {
+    pub(crate) fn may_have_other_data(&self, number: NodeNumber) -> bool {
         let state = self.state.lock();
         [&state.moving, &state.undetected, &state.unusable].iter().any(|machines| machines.contains(&number))
     }
@@ -153,7 +153,7 @@ impl Context {
     }
 
     /// Waits until the process has ended by itself, at the latest until this time. Returns whether it has.
-    pub async fn wait_for_exit(&self, number: NodeNumber, until: Duration) -> bool {
+    pub(crate) async fn wait_for_exit(&self, number: NodeNumber, until: Duration) -> bool {
         while self.time.now() < until && self.cluster.exit(number).is_none() {
             self.time.sleep_until((self.time.now() + Duration::from_millis(20)).min(until)).await;
         }
@@ -162,7 +162,7 @@ impl Context {
 
     /// Gives a process time to exit after an injected disk error, since it may be paused or busy. Returns when the
     /// process has exited. If it keeps running, returns after an election timeout, but not while the process is paused.
-    pub async fn wait_for_reaction(&self, number: NodeNumber) {
+    pub(crate) async fn wait_for_reaction(&self, number: NodeNumber) {
         while !self.wait_for_exit(number, self.time.now() + self.election).await && self.cluster.is_paused(number) {}
     }
 }
@@ -173,7 +173,7 @@ impl Injection<'_> {
         self.targets[0]
     }
 
-    pub async fn wait_for_end(&self) {
+    pub(crate) async fn wait_for_end(&self) {
         self.sleep_until(self.end.min(self.dropped_at)).await;
     }
 
@@ -189,7 +189,7 @@ impl Injection<'_> {
         time.sleep_until(at).await;
     }
 
-    pub fn is_told_to_end(&self) -> bool {
+    pub(crate) fn is_told_to_end(&self) -> bool {
         self.context.state.lock().is_told_to_end(self.id)
     }
 

@@ -25,7 +25,7 @@ mod fields;
 mod membership;
 mod mistakes;
 mod network;
-pub mod partition;
+pub(crate) mod partition;
 mod process;
 pub mod quorum;
 mod reconfigure;
@@ -58,7 +58,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
 
 /// The faults that may stay active until the end of the run on some members, while a quorum of the other members
 /// recovers.
-pub fn lasting() -> Vec<Box<dyn Fault>> {
+pub(crate) fn lasting() -> Vec<Box<dyn Fault>> {
     let families = [process::lasting(), network::lasting(), disk::lasting()];
     families.into_iter().flatten().collect()
 }
@@ -133,7 +133,7 @@ pub enum Targets {
 }
 
 impl Properties {
-    pub const NONE: Properties = Properties {
+    pub(crate) const NONE: Properties = Properties {
         targets: Targets::OneNodeOrAll,
         disables_target: false,
         may_destroy_data: false,
@@ -143,7 +143,7 @@ impl Properties {
         is_harmless: false,
         hits_programs: false,
     };
-    pub const OF_ANY_MACHINE: Properties = Properties { hits_programs: true, ..Properties::NONE };
+    pub(crate) const OF_ANY_MACHINE: Properties = Properties { hits_programs: true, ..Properties::NONE };
 }
 
 impl dyn Fault {
@@ -155,7 +155,7 @@ impl dyn Fault {
     }
 
     /// Every field with its value, as it appears in a scenario file.
-    pub fn to_toml(&self) -> Vec<(&'static str, toml::Value)> {
+    pub(crate) fn to_toml(&self) -> Vec<(&'static str, toml::Value)> {
         let mut fields = FaultFields::List(Vec::new());
         self.clone_fault().fields(&mut fields);
         let FaultFields::List(list) = fields else { unreachable!("visiting does not change what is done") };

@@ -53,7 +53,7 @@ pub fn healthy(
 
 impl Context {
     /// Whether a quorum remains if this fault is injected into these targets, too.
-    pub fn can_spare(&self, fault: &dyn Fault, targets: &[NodeNumber], order: Order) -> bool {
+    pub(crate) fn can_spare(&self, fault: &dyn Fault, targets: &[NodeNumber], order: Order) -> bool {
         let (voters, state) = (self.voters(), self.state.lock());
         let disables = fault.properties().disables_target;
         let cut = fault.cut();
@@ -69,7 +69,7 @@ impl Context {
     }
 
     /// Records which members are healthy now: see [`Event::Healthy`].
-    pub fn record_healthy(&self) {
+    pub(crate) fn record_healthy(&self) {
         let (voters, all) = (self.voters(), self.cluster.numbers());
         let (nodes, unaffected, is_changing) = {
             let state = self.state.lock();
@@ -86,7 +86,7 @@ impl Context {
 
     /// Picks as many working voters as can be stopped while a quorum remains. The node `except` is never picked, and
     /// counts as one of the remaining voters.
-    pub fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
+    pub(crate) fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
         let voters = self.voters();
         let works = |voter: &NodeNumber| {
             *voter == except || self.is_working_machine(*voter) && !self.state.lock().disabled.contains_key(voter)
@@ -96,7 +96,7 @@ impl Context {
         order.of(&working).into_iter().filter(|voter| *voter != except).take(count).collect()
     }
 
-    pub fn is_working_machine(&self, number: NodeNumber) -> bool {
+    pub(crate) fn is_working_machine(&self, number: NodeNumber) -> bool {
         number != NO_MACHINE && self.works(number)
     }
 

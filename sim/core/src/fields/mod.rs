@@ -23,7 +23,7 @@ use toml::{
     de::{DeTable, DeValue, ValueDeserializer},
 };
 
-pub const PPM_PER_PERCENT: i64 = 10_000;
+pub(crate) const PPM_PER_PERCENT: i64 = 10_000;
 /// The most mistakes that are reported for one file.
 const MISTAKES_MAX: usize = 100;
 /// The longest piece of the file that an error message shows, in characters.
@@ -56,7 +56,7 @@ impl Span {
     }
 
     /// The number as a time, in milliseconds.
-    pub fn millis(self) -> Duration {
+    pub(crate) fn millis(self) -> Duration {
         Duration::from_millis(self.number() as u64)
     }
 }
@@ -282,7 +282,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Makes the schema instead of reading a file.
-    pub fn describing(mut self) -> Fields<'a> {
+    pub(crate) fn describing(mut self) -> Fields<'a> {
         self.describing = Some(0);
         self
     }
@@ -296,7 +296,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a number. Returns `None` if there is no default and the file has no number there.
-    pub fn optional_number<T>(
+    pub(crate) fn optional_number<T>(
         &mut self,
         name: &'static str,
         doc: &str,
@@ -332,7 +332,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Like [`Fields::span`], but the file gives percentages, and the result is in parts per million.
-    pub fn percent_span(&mut self, name: &'static str, doc: &str, max: i64) -> Span {
+    pub(crate) fn percent_span(&mut self, name: &'static str, doc: &str, max: i64) -> Span {
         let form = Form::Number { min: 0, max: max * PPM_PER_PERCENT, percent: true, span: true };
         let read = self.read(name, doc, &form, None, true, |value| form.span(value));
         read.unwrap_or(Span::just(0))
@@ -364,7 +364,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Like [`Fields::choice`], but the file may also give one of `names`. Such a name is returned as `Err`.
-    pub fn choice_or_name<T: Copy + PartialEq>(
+    pub(crate) fn choice_or_name<T: Copy + PartialEq>(
         &mut self,
         name: &'static str,
         doc: &str,
@@ -415,7 +415,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a table of texts with arbitrary keys.
-    pub fn named_texts(&mut self, name: &'static str, doc: &str) -> BTreeMap<String, String> {
+    pub(crate) fn named_texts(&mut self, name: &'static str, doc: &str) -> BTreeMap<String, String> {
         let texts = self.read(name, doc, &Form::NamedTexts, None, false, |value| {
             let pairs = value.as_table()?.iter();
             pairs.map(|(name, text)| Some((name.get_ref().to_string(), text.get_ref().as_str()?.to_owned()))).collect()

@@ -39,7 +39,7 @@ pub fn advice(wrong: &str, names: &[impl AsRef<str>]) -> String {
 }
 
 /// The Levenshtein distance: how many characters must be added, removed or changed to turn one text into the other.
-pub fn distance(a: &str, b: &str) -> usize {
+pub(crate) fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.chars().count()).collect();
     for (i, from) in a.chars().enumerate() {
         let mut before = std::mem::replace(&mut row[0], i + 1);

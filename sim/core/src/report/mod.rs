@@ -9,7 +9,7 @@ pub mod moment;
 mod page;
 pub mod program;
 pub mod repro;
-pub mod save;
+pub(crate) mod save;
 mod story;
 mod summary;
 pub mod symptom;

@@ -39,13 +39,13 @@ pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
 }
 
 /// Returns the number of symptoms that came at the same moment as the first. The others may be consequences.
-pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
+pub(crate) fn at_first_moment(symptoms: &[Symptom]) -> usize {
     let at = |symptom: &Symptom| symptom.event.map(|event| event.at);
     symptoms.iter().take_while(|symptom| at(symptom) == at(&symptoms[0])).count()
 }
 
 /// The position of the most convincing symptom, such as a wrong value that a client read. A report begins with it.
-pub fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
+pub(crate) fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
     (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run)).unwrap_or(0)
 }
 
@@ -70,7 +70,7 @@ fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
 impl Symptom<'_> {
     /// Ranks the symptom, and a lower rank is more convincing. A panic comes first, then the checkers in their order. A
     /// process that exits by itself comes last, because it has often only noticed what a checker saw earlier.
-    pub fn rank(&self, run: &Run) -> usize {
+    pub(crate) fn rank(&self, run: &Run) -> usize {
         match self.what {
             What::Abort(Abort { kind: "exit" | "incomplete" | "contract", .. }) => usize::MAX,
             What::Abort(_) => 0,
@@ -79,7 +79,7 @@ impl Symptom<'_> {
     }
 
     /// Whether a user's program is to blame, rather than a member.
-    pub fn is_of_program(&self, run: &Run) -> bool {
+    pub(crate) fn is_of_program(&self, run: &Run) -> bool {
         match self.what {
             What::Abort(Abort { kind: "check" | "program", .. }) => true,
             // The text of a panic or a hang begins with a node's name if that node's replica was taking a step.

@@ -46,7 +46,7 @@ pub fn family(family: &str) -> Vec<String> {
 }
 
 /// Returns the scenario family whose name is most similar to `file`, as a suggestion for a misspelled name.
-pub fn similar_family(file: &str) -> Option<&'static str> {
+pub(crate) fn similar_family(file: &str) -> Option<&'static str> {
     spelling::nearest(name(file), ALL.iter().filter_map(|(name, _)| Some(name.split_once('/')?.0)))
 }
 

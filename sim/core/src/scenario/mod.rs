@@ -239,11 +239,11 @@ const SYNTAX_ERRORS_MAX: usize = 5;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
 /// A correct cluster recovers within this many election timeouts.
-pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
+pub(crate) const RECOVERY_ELECTIONS_MIN: u64 = 5;
 /// The least time that a cluster has to recover.
-pub const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
+pub(crate) const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
 /// The default election timeout.
-pub const ELECTION_MS: u64 = 1_000;
+pub(crate) const ELECTION_MS: u64 = 1_000;
 
 impl Scenario {
     pub fn load(path: &Path) -> Result<Scenario, ScenarioError> {

@@ -242,7 +242,7 @@ impl PlannedFault {
 
     /// The fault as an entry of a scenario's `faults`. With the same seed, the entry reproduces this fault, with all
     /// its random choices.
-    pub fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         let id = self.id.to_string();
         // A literal string of TOML has no escapes.
         let is_literal = !id.contains(|char: char| char == '\'' || char.is_control());

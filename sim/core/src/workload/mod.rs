@@ -65,7 +65,7 @@ impl End {
         self.0.lock().at = Some(end);
     }
 
-    pub fn set_late(&self, from: Duration) {
+    pub(crate) fn set_late(&self, from: Duration) {
         self.0.lock().late_from = Some(from);
     }
 
@@ -74,7 +74,7 @@ impl End {
     }
 
     /// Sends each client back to the node at which it began. Faults may have driven them all to the same one.
-    pub fn spread_clients(&self) {
+    pub(crate) fn spread_clients(&self) {
         self.0.lock().spreads = true;
     }
 

@@ -23,7 +23,7 @@ mod bounded_latency;
 mod contests;
 mod copies;
 mod durability;
-pub mod election_safety;
+pub(crate) mod election_safety;
 mod expected_outage;
 mod failed_calls;
 mod key_linearizability;

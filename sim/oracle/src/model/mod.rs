@@ -80,7 +80,7 @@ impl State {
         }
     }
 
-    pub fn has_alarm(&self, kind: AlarmKind) -> bool {
+    pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         !self.alarms.is_empty() && self.alarms.iter().any(|alarm| alarm.kind == kind)
     }
 }
@@ -106,7 +106,7 @@ impl Model {
     }
 
     /// Like [`Model::apply`], but first checks that the caller may make the request.
-    pub fn apply_as(&mut self, request: &Request, caller: Option<&Identity>) -> Result<Body, Refusal> {
+    pub(crate) fn apply_as(&mut self, request: &Request, caller: Option<&Identity>) -> Result<Body, Refusal> {
         if self.state.users.is_enabled {
             validity::check(request)?;
             self.check_alarms(request)?;
@@ -156,7 +156,7 @@ impl Model {
     }
 
     /// Like [`Model::read`], for a request that [reads keys](Request::reads_keys). All members answer the same.
-    pub fn read_keys(&self, request: &Request, state: &State) -> Result<Body, Refusal> {
+    pub(crate) fn read_keys(&self, request: &Request, state: &State) -> Result<Body, Refusal> {
         validity::check(request)?;
         kv::read(&self.store, request, state)
     }

@@ -133,7 +133,7 @@ impl SimDisk {
 
     /// Drops clean pages of some files from the page cache. That matters after a failed sync: the kernel treats the
     /// pages as clean although they were never written, and once they are dropped a read returns the old bytes.
-    pub fn evict(&self, rng: &mut impl Rng) {
+    pub(crate) fn evict(&self, rng: &mut impl Rng) {
         self.0.with(|state, now| {
             state.complete_due(now);
             state.evict(rng);
@@ -151,7 +151,8 @@ impl SimDisk {
         self.0.with(|state, now| state.power_loss(now, rng));
     }
 
-    pub fn set_timing(&self, timing: DiskTiming) {
+    #[cfg(test)]
+    pub(crate) fn set_timing(&self, timing: DiskTiming) {
         self.0.with(|state, _| state.timing = timing);
     }
 

@@ -35,12 +35,12 @@ impl Put {
     }
 
     /// Whether the put keeps the key's current value or lease.
-    pub fn keeps_something(&self) -> bool {
+    pub(crate) fn keeps_something(&self) -> bool {
         self.ignore_value || self.ignore_lease
     }
 
     /// Whether the put needs nothing from the stored key, either for the write or for its result.
-    pub fn is_blind(&self) -> bool {
+    pub(crate) fn is_blind(&self) -> bool {
         !self.previous && !self.keeps_something()
     }
 }
@@ -101,7 +101,7 @@ pub struct Compare {
 
 impl Compare {
     /// Whether the compare may cover several keys.
-    pub fn is_of_range(&self) -> bool {
+    pub(crate) fn is_of_range(&self) -> bool {
         self.range.end != RangeEnd::Single && !self.range.is_empty()
     }
 }
@@ -115,7 +115,7 @@ pub struct Txn {
 
 impl Txn {
     /// Whether the transaction reads a range, in either branch or in a nested transaction.
-    pub fn has_range(&self) -> bool {
+    pub(crate) fn has_range(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             Op::Range(_) => true,
             Op::Txn(txn) => txn.has_range(),
@@ -148,7 +148,7 @@ impl Txn {
     }
 
     /// The compares that may concern several keys, in both branches and in nested transactions.
-    pub fn range_compares(&self) -> Vec<&Compare> {
+    pub(crate) fn range_compares(&self) -> Vec<&Compare> {
         let mut compares = Vec::new();
         self.for_each_txn(&mut |txn| compares.extend(txn.compare.iter().filter(|compare| compare.is_of_range())));
         compares
@@ -165,7 +165,7 @@ impl Txn {
     }
 
     /// Whether any put satisfies `is_such`, in either branch or in a nested transaction.
-    pub fn any_put(&self, is_such: fn(&Put) -> bool) -> bool {
+    pub(crate) fn any_put(&self, is_such: fn(&Put) -> bool) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             Op::Put(put) => is_such(put),
             Op::Txn(txn) => txn.any_put(is_such),
@@ -258,7 +258,7 @@ impl Command {
 
     /// Whether this is a client's request about keys or leases. Such requests are refused while the alarm CORRUPT is
     /// raised.
-    pub fn uses_store(&self) -> bool {
+    pub(crate) fn uses_store(&self) -> bool {
         use Command::*;
         matches!(self, Put(_) | Range(_) | Delete(_) | Txn(_) | Compact { .. } | LeaseGrant { .. } | LeaseRevoke { .. })
     }

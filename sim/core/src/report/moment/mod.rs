@@ -20,7 +20,7 @@ use self::{
 };
 
 /// The role that is shown for a member whose process is not running.
-pub const DOWN: &str = "down";
+pub(crate) const DOWN: &str = "down";
 
 #[derive(Default)]
 pub struct Moment {
