@@ -20,6 +20,7 @@ use detcd_world::{
     executor::{self, SimTime},
     seed::Seed,
 };
+use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 
 pub use crate::faults::context::Injected;
@@ -229,7 +230,11 @@ impl Injector {
     ///
     /// Returns the machines that should run a member but do not, or that run one but should not. If the scenario
     /// expects that members refuse to start for good, the membership cannot be restored, and the result is empty.
-    pub async fn heal(&self) -> Vec<NodeNumber> {
+    pub fn heal(&self) -> LocalBoxFuture<'_, Vec<NodeNumber>> {
+        Box::pin(self.undo_faults())
+    }
+
+    async fn undo_faults(&self) -> Vec<NodeNumber> {
         let context = &*self.context;
         let Context { cluster, state, .. } = context;
         self.wait_for_end().await;

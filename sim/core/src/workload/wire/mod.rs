@@ -7,7 +7,7 @@ mod maintenance;
 use detcd_history::{Answer, Body, Compact, Grant, Lease, NO_CONNECTION, OpId, Outcome, Range, Request, TimeToLive};
 use detcd_node::{api::TRACE_KEY, proto::etcdserverpb as pb};
 use detcd_oracle::model::is_refusal;
-use futures::stream;
+use futures::{future::BoxFuture, stream};
 use http::Uri;
 use pb::{kv_client::KvClient, lease_client::LeaseClient};
 use prost::Message;
@@ -25,8 +25,8 @@ pub struct Wire {
 }
 
 impl Wire {
-    pub async fn call(&self, request: &Request) -> Outcome {
-        self.send(request).await.map_or_else(|status| failure(request, &status), Outcome::Ok)
+    pub fn call<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move { self.send(request).await.map_or_else(|status| failure(request, &status), Outcome::Ok) })
     }
 
     async fn send(&self, request: &Request) -> Result<Answer, Status> {
