@@ -22,7 +22,6 @@ const SCRIPTS: [(&str, &str); 8] = [
 ];
 
 pub fn set_cfgs() {
-    println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
     println!("cargo::rerun-if-env-changed=CI");
     let is_ci = env::var("CI").as_deref() == Ok("true");
     let set_unless = |cfg: &str, is_there: &dyn Fn() -> bool| {
@@ -31,11 +30,17 @@ pub fn set_cfgs() {
             println!("cargo::rustc-cfg={cfg}");
         }
     };
-    set_unless("quick", &|| env::var("DETCD_ALL_TESTS").as_deref() == Ok("true"));
+    set_unless("quick", &wants_all_tests);
     set_unless("no_ptrace", &may_change_memory_of_child);
     for (cfg, script) in SCRIPTS {
         set_unless(cfg, &|| Command::new("sh").args(["-c", script]).output().is_ok_and(|ran| ran.status.success()));
     }
+}
+
+/// CI does not call this, so its steps share one build of the tests, whether or not they set the variable.
+fn wants_all_tests() -> bool {
+    println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
+    env::var("DETCD_ALL_TESTS").as_deref() == Ok("true")
 }
 
 fn may_change_memory_of_child() -> bool {
