@@ -302,16 +302,24 @@ fn folder(name: &str) -> PathBuf {
     folder
 }
 
+/// Writes a scenario whose runs are short and hold, into a folder with this name. Returns the path of the file.
+fn short_scenario(name: &str) -> String {
+    let file = folder(name).join("short.toml");
+    fs::write(&file, "claim = 'Any.'\nrun_ms = 2_000\nworkload.ops_per_second = 2").expect("it can be written");
+    file.display().to_string()
+}
+
 fn text(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 #[test]
 fn a_sweep_resumes_after_an_incomplete_row() {
+    let scenario = short_scenario("to-resume");
     let results = folder("resumed");
     let rows = results.join("runs.jsonl");
     let sweep = |seeds| {
-        let output = cargo_sim(&["sweep", CALM, "--seeds", seeds, "--results", &results.display().to_string()]);
+        let output = cargo_sim(&["sweep", &scenario, "--seeds", seeds, "--results", &results.display().to_string()]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         text(&rows)
     };
@@ -427,22 +435,31 @@ fn a_fork_shows_which_fault_matters() {
 }
 
 #[test]
+fn a_failure_that_needs_no_fault_occurs_in_every_fork() {
+    let scenario = short_scenario("forked");
+    let output = cargo_sim(&["show", &scenario, "--inject-bug", "lying-disk", "--at", "0s", "--fork"]);
+    let output = String::from_utf8_lossy(&output.stdout);
+    assert!(output.contains("5 of 5  with other latencies"), "{output}");
+}
+
+#[test]
 fn mistakes_on_the_command_line_are_usage_errors() {
+    let short = short_scenario("mistakes");
     let cases: &[&[&str]] = &[
         &["run", "scenarios/no/such.toml"],
         &["run", CALM, "--seed", "x"],
         &["run", CALM, "--log", "node=loud"],
         &["run", CALM, "--log", "node"],
         &["run", CALM, "--dry-run", "--json"],
-        &["shrink", CALM, "--out", "no/such/directory/repro.toml"],
+        &["shrink", &short, "--out", "no/such/directory/repro.toml"],
         &["sweep", CALM, "--seeds", "5..1"],
         &["sweep", CALM, "--jobs", "0"],
         &["sweep", CALM, "--results", "README.md"],
         &["sweep", CALM, "--shard", "3/2"],
         &["sweep", CALM, "--time", "5"],
         &["merge", "scenarios"],
-        &["diff", CALM, "no/such.toml"],
-        &["show", CALM, "--fork"],
+        &["diff", &short, "no/such.toml"],
+        &["show", &short, "--fork"],
         &["check-history", "tests/data/histories/README.md"],
         &["dance"],
     ];

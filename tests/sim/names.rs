@@ -66,6 +66,7 @@ fn a_claim_is_any_text() {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_fault_of_any_name_counts_as_injected() {
     for name in ["leader dies", "kill on n1 (hard)", "split 50/50"] {
         let summary = summary(&folder_with_fault("injected", name), &[FILE, "--no-save"]);

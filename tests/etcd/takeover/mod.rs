@@ -18,7 +18,12 @@ use self::{
     versions::DETCD,
 };
 use detcd_tests::support::{Addresses, Cluster, ReferenceEtcd, binaries::detcd, clients::versions};
-use std::{env, fmt::Debug, path::Path, thread};
+use std::{
+    env,
+    fmt::Debug,
+    path::{Path, PathBuf},
+    thread,
+};
 
 /// The highest number of members in a history, which is also the number of addresses reserved for them.
 const ADDRESSES: usize = 5;
@@ -36,10 +41,19 @@ static WITHOUT_SNAP_FILES: (&History, Settings) =
     (&LEFT_BEHIND, Settings { snapshot_count: Some(10), signal: libc::SIGTERM, remove_snap_files: true });
 
 #[test]
+fn the_first_archived_directory_is_taken_over() {
+    take_over_archives(archives::all()[..1].to_vec());
+}
+
+#[test]
 #[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn archived_directories_are_taken_over() {
+fn the_other_archived_directories_are_taken_over() {
+    take_over_archives(archives::all()[1..].to_vec());
+}
+
+fn take_over_archives(archives: Vec<PathBuf>) {
     let _lock = archives::lock_addresses();
-    in_parallel(archives::all(), |archive| {
+    in_parallel(archives, |archive| {
         let (mut cluster, mut expected) = archives::read(archive);
         serve(&detcd(), &mut cluster, &mut expected);
     });

@@ -48,6 +48,7 @@ fn check(scripts: &[Script], losses_min: u64) {
 }
 
 #[test]
+#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn crashed_append_leaves_a_prefix_of_the_batches() {
     check(&scripts::append(), 8_000);
 }

@@ -537,8 +537,10 @@ fn write(disk: &mut (Vec<Entry>, u64, u64, usize), batch: Batch, entries: usize)
     }
 }
 
+/// Returns the length of the prefix that two logs share. By Raft's Log Matching Property, logs that agree in one entry
+/// agree in all earlier ones, so the search can begin at the end.
 fn common(a: &[Entry], b: &[Entry]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+    a.iter().zip(b).rposition(|(a, b)| a == b).map_or(0, |last| last + 1)
 }
 
 pub fn id(at: usize) -> u64 {
