@@ -20,6 +20,7 @@ use detcd_world::{
     executor::{self, SimTime},
     seed::Seed,
 };
+use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 
 pub use crate::faults::context::Injected;
@@ -229,7 +230,11 @@ impl Injector {
     ///
     /// Returns the machines that should run a member but do not, or that run one but should not. If the scenario
     /// expects that members refuse to start for good, the membership cannot be restored, and the result is empty.
-    pub async fn heal(&self) -> Vec<NodeNumber> {
+    pub fn heal(&self) -> LocalBoxFuture<'_, Vec<NodeNumber>> {
+        Box::pin(self.undo_faults())
+    }
+
+    async fn undo_faults(&self) -> Vec<NodeNumber> {
         let context = &*self.context;
         let Context { cluster, state, .. } = context;
         self.wait_for_end().await;
@@ -260,7 +265,7 @@ impl Injector {
     }
 
     /// Injects the faults that last until `end`, when the run is over.
-    pub fn inject_lasting(&self, end: Duration) {
+    pub(crate) fn inject_lasting(&self, end: Duration) {
         let now = self.context.time.now();
         for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
             let targets = self.choose(planned);
@@ -272,7 +277,7 @@ impl Injector {
     }
 
     /// Waits until every fault has ended.
-    pub async fn wait_for_end(&self) {
+    pub(crate) async fn wait_for_end(&self) {
         while !self.context.state.lock().active.is_empty() {
             self.context.sleep(Duration::from_millis(10)).await;
         }
