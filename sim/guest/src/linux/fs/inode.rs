@@ -98,6 +98,8 @@ pub struct Credentials {
     pub uid: Ids,
     pub gid: Ids,
     pub groups: Vec<u32>,
+    /// Whether root has given up its capabilities, until it executes another program.
+    pub has_dropped_capabilities: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -116,11 +118,11 @@ impl Status {
 impl Credentials {
     pub fn of(id: u32) -> Credentials {
         let ids = Ids { real: id, effective: id, saved: id };
-        Credentials { uid: ids, gid: ids, groups: Vec::new() }
+        Credentials { uid: ids, gid: ids, groups: Vec::new(), has_dropped_capabilities: false }
     }
 
     pub fn is_root(&self) -> bool {
-        self.uid.effective == 0
+        self.uid.effective == 0 && !self.has_dropped_capabilities
     }
 
     pub fn is_in_group(&self, gid: u32) -> bool {
@@ -171,6 +173,18 @@ impl Inode {
 
     pub fn contents(&self) -> Option<&Contents> {
         if let Kind::Regular(contents) = &self.kind { Some(contents) } else { None }
+    }
+
+    /// Returns `st_nlink`. For a directory of the host it is 1, which on Linux means that subdirectories are not counted.
+    pub fn link_count(&self) -> u32 {
+        let names = self.status().links;
+        match self.directory().as_deref() {
+            Ok(Directory { entries, source: Source::None, .. }) if names > 0 => {
+                2 + entries.values().flatten().filter(|inode| inode.is_directory()).count() as u32
+            }
+            _ if matches!(self.kind, Kind::Object | Kind::Device(_)) => names.max(1),
+            _ => names,
+        }
     }
 
     pub fn size(&self) -> u64 {

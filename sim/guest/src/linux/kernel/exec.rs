@@ -44,6 +44,7 @@ impl Kernel {
         process.threads = [(process.identity.pid, Box::new(thread))].into();
         process.timers.retain(|id, _| matches!(id, TimerId::Interval(_)));
         let Settings { actions, user, .. } = &mut process.settings;
+        user.has_dropped_capabilities = false;
         user.uid.saved = user.uid.effective;
         user.gid.saved = user.gid.effective;
         for action in actions {

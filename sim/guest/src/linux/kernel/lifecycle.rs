@@ -47,6 +47,8 @@ impl Kernel {
         }
         let flags = args.flags;
         ensure(flags.0 & libc::CSIGNAL <= SIGNAL_MAX, libc::EINVAL)?;
+        ensure(!flags.has(CLONE_THREAD) || flags.has(libc::CLONE_SIGHAND), libc::EINVAL)?;
+        ensure(!flags.has(libc::CLONE_SIGHAND) || flags.has(CLONE_VM), libc::EINVAL)?;
         if self.processes.values().map(|process| process.threads.len()).sum::<usize>() >= THREADS_MAX {
             return Err(Refused(libc::EAGAIN));
         }

@@ -114,6 +114,9 @@ impl Network {
             | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | libc::IPPROTO_UDP)
             | (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | SOCK_SEQPACKET, 0)
             | (AF_NETLINK, SOCK_RAW | SOCK_DGRAM, libc::NETLINK_ROUTE) => Ok(self.new_socket(family, kind, owner)),
+            (AF_INET | AF_INET6, SOCK_STREAM | SOCK_DGRAM, libc::IPPROTO_TCP | libc::IPPROTO_UDP) => {
+                Err(Errno(libc::EPROTONOSUPPORT))
+            }
             // Many kernels lack Multipath TCP and auditing, so programs that try them do without.
             (AF_INET | AF_INET6, SOCK_STREAM, libc::IPPROTO_MPTCP) | (AF_NETLINK, _, libc::NETLINK_AUDIT) => {
                 Err(Errno(libc::EPROTONOSUPPORT))

@@ -62,7 +62,15 @@ pub fn pwritev2(
     flags: Flags,
 ) -> Answer<usize> {
     expect_known(flags)?;
-    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, (offset != -1).then_some(offset))
+    let file = kernel.hold_file(fd)?;
+    let mut offset = (offset != -1).then_some(offset);
+    if let Some(contents) = file.inode.contents().filter(|_| flags.has(libc::RWF_APPEND)) {
+        match &mut offset {
+            Some(offset) => *offset = contents.size() as i64,
+            None => file.offset.set(contents.size()),
+        }
+    }
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, offset)
 }
 
 pub fn lseek(kernel: &mut Kernel, fd: Fd, offset: i64, whence: i32) -> Answer {
@@ -84,7 +92,7 @@ pub fn lseek(kernel: &mut Kernel, fd: Fd, offset: i64, whence: i32) -> Answer {
 
 /// Not every file system has the other flags, such as `RWF_NOWAIT`, so programs expect this error.
 fn expect_known(flags: Flags) -> Answer<()> {
-    ensure(!flags.has(!(libc::RWF_HIPRI | libc::RWF_DSYNC | libc::RWF_SYNC)), libc::EOPNOTSUPP)
+    ensure(!flags.has(!(libc::RWF_HIPRI | libc::RWF_DSYNC | libc::RWF_SYNC | libc::RWF_APPEND)), libc::EOPNOTSUPP)
 }
 
 fn read_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>) -> Answer<usize> {

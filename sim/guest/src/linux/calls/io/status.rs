@@ -16,12 +16,6 @@ const NO_FOLLOW: Flags = Flags(libc::AT_SYMLINK_NOFOLLOW);
 const DESCRIPTOR: Flags = Flags(libc::AT_EMPTY_PATH);
 const PATH_FLAGS: i32 = libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH;
 
-/// Returns the status that a guest sees. As on Btrfs, a directory has one link, however many directories it holds.
-fn status_of(inode: &Inode) -> Status {
-    let status = inode.status();
-    Status { links: status.links.max(matches!(inode.kind, Kind::Object | Kind::Device(_)).into()), ..status }
-}
-
 /// Returns the major and the minor number of a device.
 fn device_of(inode: &Inode) -> [u32; 2] {
     match inode.kind {
@@ -43,7 +37,8 @@ fn size_of_file(kernel: &mut Kernel, inode: &Inode) -> [u64; 2] {
 
 pub fn newfstatat(kernel: &mut Kernel, at: Fd, path: Address, buffer: Address, flags: Flags) -> Answer<()> {
     let (inode, _) = kernel.inode_at(at, path, flags.only(PATH_FLAGS | libc::AT_NO_AUTOMOUNT)?)?;
-    let Status { mode, uid, gid, links, accessed, modified, changed } = status_of(&inode);
+    let Status { mode, uid, gid, accessed, modified, changed, .. } = inode.status();
+    let links = inode.link_count();
     let [disk, device] = [DISK, device_of(&inode)].map(|[major, minor]| libc::makedev(major, minor));
     let [size, sectors] = size_of_file(kernel, &inode);
     let times = [accessed, modified, changed];
@@ -69,7 +64,8 @@ pub fn statx(kernel: &mut Kernel, at: Fd, path: Address, flags: Flags, _wanted: 
     const BASIC_STATS: u32 = 0x7ff;
     const STATX_BYTES: usize = 256;
     let (inode, _) = kernel.inode_at(at, path, flags)?;
-    let Status { mode, uid, gid, links, accessed, modified, changed } = status_of(&inode);
+    let Status { mode, uid, gid, accessed, modified, changed, .. } = inode.status();
+    let links = inode.link_count();
     let [size, sectors] = size_of_file(kernel, &inode);
     let header = [BASIC_STATS, BLOCK_BYTES as u32, 0, 0, links, uid, gid, mode];
     let status =
@@ -158,7 +154,9 @@ pub fn fchownat(kernel: &mut Kernel, at: Fd, path: Address, uid: u32, gid: u32, 
     let uid = if uid == u32::MAX { before.uid } else { uid };
     let gid = if gid == u32::MAX { before.gid } else { gid };
     ensure(user.is_root() || (uid == before.uid && (gid == before.gid || user.is_in_group(gid))), libc::EPERM)?;
-    set_status(kernel, &inode, &path, Status { uid, gid, ..before });
+    let lost = libc::S_ISUID | bits_if(before.mode & libc::S_IXGRP != 0, libc::S_ISGID);
+    let mode = before.mode & !bits_if(!inode.is_directory(), lost);
+    set_status(kernel, &inode, &path, Status { mode, uid, gid, ..before });
     Ok(())
 }
 

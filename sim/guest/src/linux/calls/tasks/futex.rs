@@ -45,8 +45,25 @@ pub fn futex(
             let woken = kernel.wake_futex(address, scope, count, ALL_BITS);
             Ok(woken + kernel.requeue_futex(address, other, scope, timeout.0 as u32 as usize))
         }
+        libc::FUTEX_WAKE_OP => {
+            let holds = operate(kernel, other, extra)?;
+            let more = if holds { (timeout.0 as u32).max(1) as usize } else { 0 };
+            Ok(kernel.wake_futex(address, scope, count.max(1), ALL_BITS)
+                + kernel.wake_futex(other, scope, more, ALL_BITS))
+        }
         _ => Err(Refused(libc::ENOSYS)),
     }
+}
+
+/// Changes a word as `FUTEX_WAKE_OP` encodes it, and returns whether its old value passes the encoded comparison.
+fn operate(kernel: &mut Kernel, address: Address, encoded: u32) -> Answer<bool> {
+    let [operand, limit] = [8, 20].map(|skipped| (encoded as i32) << skipped >> 20);
+    let operand = if encoded >> 31 == 0 { operand } else { 1 << (operand & 31) };
+    let old: i32 = kernel.get(address)?;
+    let results = [operand, old.wrapping_add(operand), old | operand, old & !operand, old ^ operand];
+    kernel.put(address, *results.get(encoded as usize >> 28 & 7).ok_or(Errno(libc::ENOSYS))?)?;
+    let comparisons = [old == limit, old != limit, old < limit, old <= limit, old > limit, old >= limit];
+    comparisons.get(encoded as usize >> 24 & 15).copied().ok_or(Errno(libc::ENOSYS))
 }
 
 /// The call keeps its place in the queue, because another thread may have moved it to another futex.

@@ -78,5 +78,6 @@ pub fn munlockall(_: &mut Kernel) -> Answer<()> {
 /// All other threads are stopped, which is the strongest barrier.
 pub fn membarrier(_: &mut Kernel, command: Flags) -> Answer {
     const COMMANDS: i32 = 0x7f;
+    ensure(command.0.count_ones() <= 1, libc::EINVAL)?;
     Ok(if command.only(COMMANDS)?.0 == libc::MEMBARRIER_CMD_QUERY { COMMANDS.into() } else { 0 })
 }

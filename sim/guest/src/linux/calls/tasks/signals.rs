@@ -17,8 +17,8 @@ use crate::{
 /// The smallest stack for handlers that Linux accepts.
 const STACK_BYTES_MIN: u64 = 2048;
 
-pub fn rt_sigaction(kernel: &mut Kernel, signal: i32, new: Address, old: Address) -> Answer<()> {
-    ensure((1..=SIGNAL_MAX).contains(&signal), libc::EINVAL)?;
+pub fn rt_sigaction(kernel: &mut Kernel, signal: i32, new: Address, old: Address, set_bytes: usize) -> Answer<()> {
+    ensure((1..=SIGNAL_MAX).contains(&signal) && set_bytes == size_of::<SignalSet>(), libc::EINVAL)?;
     let before = kernel.process().action(signal);
     if let Some([handler, flags, restorer, mask]) = kernel.get_optional::<[u64; 4]>(new)? {
         ensure(bit(signal) & UNBLOCKABLE == 0, libc::EINVAL)?;

@@ -91,11 +91,15 @@ pub fn capget(kernel: &mut Kernel, header: Address, sets: Address) -> Answer<()>
     }
 }
 
-/// Capabilities follow from the user, so root cannot give up some of them.
+/// Root can give up all its capabilities, but not only some of them.
 pub fn capset(kernel: &mut Kernel, _header: Address, sets: Address) -> Answer<()> {
     let [effective, permitted, inheritable]: [u32; 3] = kernel.get(sets)?;
     match kernel.user().is_root() {
         true if effective & permitted == u32::MAX => Ok(()),
+        true if effective | permitted == 0 => {
+            kernel.process_mut().settings.user.has_dropped_capabilities = true;
+            Ok(())
+        }
         true => Err(Refused(libc::EPERM)),
         false => ensure(effective | permitted | inheritable == 0, libc::EPERM),
     }
