@@ -21,6 +21,11 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Under a memory limit, the size of the data is looked at this often. In a whole [`INTERVAL`], an import could write
+/// more than the room that the alarm is there to keep free.
+const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
+/// The next check comes early once the data has grown by the memory limit divided by this.
+const GROWTH_DIVISOR: u64 = 128;
 /// The number of consecutive checks at which memory must be in use before it counts as permanently used.
 const LASTING_CHECKS: usize = 300;
 /// The number of bytes of memory that the trees of the store need for a record, beyond what the quota counts.
@@ -29,14 +34,19 @@ const TREE_BYTES: u64 = 16;
 pub async fn watch(config: Config, host: Host, handle: Handle) {
     let dirs = Dirs { snap: config.snap_dir(), wal: config.wal_dir.clone(), segment_bytes: config.segment_bytes };
     let mut needs = MemoryNeeds::default();
+    let mut memory = host.probe.memory();
     loop {
-        host.clock.sleep(INTERVAL).await;
+        match &memory {
+            Some(memory) => wait_for_growth(&host, &handle, memory.max / GROWTH_DIVISOR).await,
+            None => host.clock.sleep(INTERVAL).await,
+        }
         let mut reason = dirs.shortage(&host, handle.status().bytes).await;
-        if let Some(memory) = host.probe.memory().filter(|_| reason.is_none())
+        memory = host.probe.memory();
+        if let Some(memory) = memory.as_ref().filter(|_| reason.is_none())
             && let Ok(view) = handle.view().await
         {
             let has_peers = view.membership.members().len() > 1;
-            reason = needs.shortage(&memory, view.store.bytes(), view.store.records() as u64, has_peers);
+            reason = needs.shortage(memory, view.store.bytes(), view.store.records() as u64, has_peers);
         }
         let Some(reason) = reason else { continue };
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: handle.member };
@@ -46,6 +56,15 @@ pub async fn watch(config: Config, host: Host, handle: Handle) {
             // If the proposal fails, the next round finds the shortage again.
             let _ = handle.propose(Command::RaiseAlarm(alarm), TraceId(0)).await;
         }
+    }
+}
+
+/// Waits until the data has grown by more than this, but no longer than [`INTERVAL`].
+async fn wait_for_growth(host: &Host, handle: &Handle, bytes: u64) {
+    let enough = handle.status().bytes + bytes;
+    let end = host.clock.now() + INTERVAL;
+    while host.clock.now() < end && handle.status().bytes <= enough {
+        host.clock.sleep(GROWTH_INTERVAL).await;
     }
 }
 

@@ -190,7 +190,7 @@ fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
 
     let pair = start(&binary, 2);
     let is_full = |status: tonic::Status| status.message().contains("database space exceeded");
-    assert!(write(&pair.members[0], KEYS / 2, false).err().is_none_or(is_full));
+    assert!(write(&pair.members[0], KEYS / 2, false).is_err_and(is_full), "two copies of this data would not fit");
     wait::until("writes are rejected", || put(&pair.members[0]).is_err_and(is_full));
     assert!(pair.members.iter().any(|member| member.log_text().contains("to load a leader's snapshot")));
 }
