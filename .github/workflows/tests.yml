@@ -29,6 +29,7 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
       - run: rustup default 1.95 && rustup component add clippy rustfmt
       # It needs root to install missing packages, and for the tests that make network namespaces and mounts.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
