@@ -44,7 +44,7 @@ impl Command {
     }
 
     /// Runs the program as `root` of its simulated machine, instead of the ordinary user `guest`. That gives it no
-    /// further rights on your computer.
+    /// further permissions on your computer.
     pub fn run_as_root(self) -> Command {
         Command(ProgramOptions { user: User::Root, ..self.0 })
     }

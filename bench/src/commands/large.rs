@@ -76,7 +76,7 @@ fn describe_setup(options: &LargeOptions) -> [String; 3] {
     let LargeOptions { data_mb, value_size, clients, seconds, rounds, .. } = options;
     let keys = options.keys();
     [
-        format!("one member and the clients on one machine; {rounds} rounds"),
+        format!("one member and the clients on one machine; rounds: {rounds}"),
         format!("{data_mb} MB: {keys} keys of 8 bytes, values of {value_size} bytes, written in transactions"),
         format!(
             "the load: {clients} clients overwrite random keys, for {seconds} s if the row has no end of its own; \

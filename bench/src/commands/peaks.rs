@@ -58,7 +58,7 @@ const ROWS: [&str; 13] = [
 pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let LargeOptions { competitors, rounds, dir, out, data_mb, value_size, .. } = options;
     let setup = [
-        format!("one member, and then a learner; {rounds} rounds"),
+        format!("one member, and then a learner; rounds: {rounds}"),
         format!("{data_mb} MB: {} keys of 8 bytes, values of {value_size} bytes", options.keys()),
         "the memory is anonymous memory; the running member's is measured after the fill, once it is idle".to_owned(),
     ];

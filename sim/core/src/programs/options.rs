@@ -103,7 +103,7 @@ impl ProgramOptions {
                    path, as in `conf/{name}/app.yaml`, each machine gets its own file.";
         let files = fields.texts("files", doc).unwrap_or_default();
         let doc = "The program runs as this user of its simulated machine, whoever runs the simulator. `guest` is an \
-                   ordinary user with the id 1000. `root` has no further rights on your computer.";
+                   ordinary user with the id 1000. `root` has no further permissions on your computer.";
         let user = fields.choice("user", doc, &USERS, User::Guest);
         let doc = "This many machines each run one copy of the program.";
         let count = fields.number("count", doc, 1..=COUNT_MAX, 1);
