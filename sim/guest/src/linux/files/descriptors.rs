@@ -23,8 +23,13 @@ impl Descriptors {
     }
 
     /// Returns the lowest free number that is at least `lowest` and below `limit`.
-    pub fn free(&self, lowest: Fd, limit: u64) -> Answer<Fd> {
+    pub fn lowest_free(&self, lowest: Fd, limit: u64) -> Answer<Fd> {
         (lowest.0..limit as i32).map(Fd).find(|fd| self.get(*fd).is_err()).ok_or(Errno(libc::EMFILE))
+    }
+
+    /// Returns the size of the table. As in Linux, it grows in steps and never shrinks.
+    pub fn capacity(&self) -> usize {
+        self.0.len().next_power_of_two().max(64)
     }
 
     pub fn insert(&mut self, fd: Fd, descriptor: Descriptor) {

@@ -57,7 +57,7 @@ impl Pipe {
     /// Opens an end with the access mode in these flags.
     pub fn open(self: Rc<Self>, flags: Flags, has_name: bool) -> PipeEnd {
         let reads = !flags.has(libc::O_WRONLY);
-        let writes = flags.has(libc::O_ACCMODE);
+        let writes = flags.has(libc::O_WRONLY | libc::O_RDWR);
         self.readers.opened.update(|count| count + u64::from(reads));
         self.writers.opened.update(|count| count + u64::from(writes));
         self.queue.wake(ANY_EVENT);

@@ -109,8 +109,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Lets the guest see the host's temporary files that this text names. For `--config=/tmp/app/a.yaml`, that is the
-    /// whole of `/tmp/app`.
+    /// Lets the guest see the host's temporary files that this text names. For `--config=/run/app/a.yaml`, that is the
+    /// whole of `/run/app`.
     pub(in crate::linux) fn expose(&self, text: &[u8]) {
         let starts = (0..text.len()).filter(|at| *at == 0 || !text[at - 1].is_ascii_alphanumeric());
         for (start, temporary) in starts.flat_map(|start| TEMPORARY.map(|temporary| (start, temporary))) {

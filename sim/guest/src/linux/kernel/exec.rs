@@ -20,7 +20,7 @@ const EXEC_NS: u64 = 500_000;
 const SCRIPTS_MAX: usize = 5;
 /// The part of a file in which its interpreter is named (`BINPRM_BUF_SIZE` in Linux).
 const HEAD_BYTES: usize = 256;
-const NAME_BYTES_MAX: usize = 15;
+const THREAD_NAME_BYTES_MAX: usize = 15;
 
 pub struct Invocation {
     pub entry: Entry,
@@ -58,7 +58,7 @@ impl Kernel {
     pub(super) fn load(&mut self, invocation: Invocation, settings: &Settings) -> Answer<(Image, Thread)> {
         let Invocation { mut entry, mut path, mut args, env } = invocation;
         let mut name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default().to_vec();
-        name.truncate(NAME_BYTES_MAX);
+        name.truncate(THREAD_NAME_BYTES_MAX);
         for _ in 0..=SCRIPTS_MAX {
             let inode = entry.existing()?;
             settings.user.may(EXECUTE, &inode)?;

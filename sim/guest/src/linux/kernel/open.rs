@@ -78,8 +78,12 @@ impl Kernel {
 
     /// Returns the file of a descriptor, and keeps it for as long as the current call waits.
     pub fn hold_file(&mut self, fd: Fd) -> Answer<Rc<File>> {
-        let file = self.call().file.take().map_or_else(|| self.file(fd), Ok)?;
-        Ok(self.call().file.insert(file).clone())
+        if let Some((_, file)) = self.call().files.iter().find(|(held, _)| *held == fd) {
+            return Ok(file.clone());
+        }
+        let file = self.file(fd)?;
+        self.call().files.push((fd, file.clone()));
+        Ok(file)
     }
 
     /// Returns the object of a descriptor. Fails with `EINVAL` if it has another type.
@@ -88,7 +92,7 @@ impl Kernel {
     }
 
     pub fn free_descriptor(&self, lowest: Fd) -> Answer<Fd> {
-        self.process().descriptors.free(lowest, self.process().settings.descriptors_max())
+        self.process().descriptors.lowest_free(lowest, self.process().settings.descriptors_max())
     }
 
     /// Gives a file the lowest free descriptor. Only `O_CLOEXEC` in the flags matters.
@@ -166,7 +170,7 @@ impl Kernel {
     }
 
     pub fn open(&mut self, at: Fd, path: &[u8], flags: Flags, mode: u32) -> Answer {
-        let waiting = self.thread_mut().call.as_mut().and_then(|call| call.file.take());
+        let waiting = self.thread_mut().call.as_mut().and_then(|call| call.opened.take());
         let file = match waiting {
             Some(file) => file,
             None => self.free_descriptor(Fd(0)).and_then(|_| self.open_path(at, path, flags, mode))?,
@@ -174,7 +178,7 @@ impl Kernel {
         // The first end of a named pipe waits for the other one.
         if let Some(end) = file.get::<PipeEnd>().filter(|end| !end.has_met_partner()) {
             if !flags.has(libc::O_NONBLOCK) {
-                self.call().file = Some(file);
+                self.call().opened = Some(file);
                 return self.wait(Wakeup::on(end.queue().expect("pipes have one"), ANY_EVENT), None, OnSignal::Restart);
             }
             ensure(!file.is_writable(), libc::ENXIO)?;
@@ -205,7 +209,7 @@ impl Kernel {
         if flags.has(libc::O_PATH) {
             return Ok(File::new(Rc::<Stored>::default(), inode, path, flags));
         }
-        let writes = flags.has(libc::O_ACCMODE | libc::O_TRUNC);
+        let writes = flags.has(libc::O_WRONLY | libc::O_RDWR | libc::O_TRUNC);
         if flags.0 & libc::O_TMPFILE == libc::O_TMPFILE {
             ensure(writes, libc::EINVAL).and(self.user().may(WRITE, &inode))?;
             let kind = Kind::Regular(Contents::empty(&self.disk, &path)?);
@@ -225,7 +229,7 @@ impl Kernel {
             Kind::Regular(contents) => {
                 if flags.has(libc::O_TRUNC) {
                     self.truncate(inode, &path, 0)?;
-                } else if flags.has(libc::O_ACCMODE) {
+                } else if flags.has(libc::O_WRONLY | libc::O_RDWR) {
                     contents.make_writable(&path, u64::MAX)?;
                 }
                 Rc::new(Stored { _real: Some(contents.real()?), ..Stored::default() })

@@ -6,7 +6,7 @@ use super::{
     pending::{Pending, SignalSet},
 };
 use crate::linux::{
-    abi::{Address, Answer, Halt, Pid},
+    abi::{Address, Answer, Fd, Halt, Pid},
     clock::{ClockKind, Deadline},
     files::File,
     tracee::{Registers, Tid},
@@ -48,8 +48,10 @@ pub struct Call {
     pub wait: Option<Wait>,
     /// What the call has done before it waited, such as the number of bytes that it has written.
     pub progress: usize,
-    /// The file that the call uses. It stays open while the call waits, even if another thread closes its descriptor.
-    pub file: Option<Rc<File>>,
+    /// The files that the call uses. They stay open while the call waits, even if another thread closes a descriptor.
+    pub files: Vec<(Fd, Rc<File>)>,
+    /// The end of a named pipe that the call has opened, while it waits for the other end.
+    pub opened: Option<Rc<File>>,
     /// The process whose lock on a file the call waits for.
     pub lock_holder: Option<Pid>,
 }

@@ -32,9 +32,9 @@ fn uptime() -> io::Result<()> {
     let mut time = [0_i64; 2];
     must!(SYS_clock_gettime, CLOCK_MONOTONIC, &mut time);
     println!("{}.{:09}", time[0], time[1]);
-    must!(SYS_symlink, c"../proc", c"/tmp/link");
+    must!(SYS_symlink, c"../proc", c"/machine/link");
     env::set_current_dir("/")?;
-    for path in ["/proc", "//proc", "proc", "/../usr/../proc/.", "/tmp/link", "/proc/self/..", "/proc/self/cwd/proc"] {
+    for path in ["/proc", "//proc", "proc", "/../usr/../proc/.", "/machine/link", "/proc/self/..", "/proc/self/cwd/proc"] {
         print!("{}", fs::read_to_string(format!("{path}/uptime"))?);
     }
     let folder = must!(SYS_open, c"/usr", O_PATH);

@@ -76,7 +76,7 @@ fn wait_for_epoll(
     if events.is_empty() && !kernel.has_passed(deadline) {
         return wait_for_files(kernel, &[(file, READABLE)], deadline);
     }
-    // A program that uses only half of the data may leave anything in the other half.
+    // Only the low 32 bits of the data are hashed. A program that sets just `data.fd` leaves the rest uninitialized.
     events.iter().for_each(|(events, data)| kernel.note(&pack!(*events, *data as u32)));
     let bytes: Vec<_> = events.iter().flat_map(|(events, data)| pack!(*events, *data)).collect();
     kernel.put_unhashed(address, &bytes).and(Ok(events.len()))
@@ -146,8 +146,7 @@ pub fn pselect6(
 fn select_until(kernel: &mut Kernel, count: i32, sets: [Address; 3], deadline: Option<Deadline>) -> Answer<usize> {
     ensure(count >= 0, libc::EINVAL)?;
     // Linux reads no more bits than its table of descriptors has room for, and programs rely on that.
-    let highest = kernel.process().descriptors.iter().last().map_or(0, |(fd, _)| fd.0 as usize);
-    let count = (count as usize).min((highest + 1).next_multiple_of(64));
+    let count = (count as usize).min(kernel.process().descriptors.capacity());
     let mut files = Vec::new();
     let mut results = Vec::new();
     let wanted = [READABLE | HUNG_UP | FAILED, WRITABLE | FAILED, libc::POLLPRI as Events];

@@ -1,7 +1,7 @@
 //! Copies from one descriptor to another. See `sendfile(2)`, `splice(2)` and `copy_file_range(2)`.
 use std::{cell::Cell, rc::Rc};
 
-use super::transfer::{CHUNK_BYTES, Destination, block, position_in, read_once, write_once};
+use super::transfer::{CHUNK_BYTES, Destination, TRANSFER_BYTES_MAX, block, position_in, read_once, write_once};
 use crate::linux::{
     abi::{Address, Answer, Errno, Fd, Flags, bits_if, ensure},
     files::{File, PipeEnd, Stored},
@@ -60,16 +60,24 @@ pub fn splice(
 ) -> Answer<usize> {
     let from = End::new(kernel, from, from_offset)?;
     let to = End::new(kernel, to, to_offset)?;
-    ensure([&from, &to].iter().any(|end| end.file.get::<PipeEnd>().is_some()), libc::EINVAL)?;
+    ensure(from.is_pipe() || to.is_pipe(), libc::EINVAL)?;
     ensure(!to.file.has(libc::O_APPEND) && from.file.inode.number != to.file.inode.number, libc::EINVAL)?;
-    copy_once(kernel, &from, &to, len, !flags.has(libc::SPLICE_F_NONBLOCK as i32))
+    flags.only((libc::SPLICE_F_MOVE | libc::SPLICE_F_NONBLOCK | libc::SPLICE_F_MORE | libc::SPLICE_F_GIFT) as i32)?;
+    // The flag applies only to pipes, and so does `O_NONBLOCK` on the pipe at the other end.
+    let is_nonblocking = flags.has(libc::SPLICE_F_NONBLOCK as i32)
+        || [&from, &to].iter().any(|end| end.is_pipe() && end.file.has(libc::O_NONBLOCK));
+    copy_once(kernel, &from, &to, len, &|end| !is_nonblocking || !end.is_pipe())
 }
 
 impl End {
-    fn new(kernel: &Kernel, fd: Fd, address: Address) -> Answer<End> {
-        let file = kernel.file(fd)?;
+    fn new(kernel: &mut Kernel, fd: Fd, address: Address) -> Answer<End> {
+        let file = kernel.hold_file(fd)?;
         let offset = kernel.get_optional(address)?.map(|offset| position_in(&file, offset)).transpose()?;
         Ok(End { file, address, offset })
+    }
+
+    fn is_pipe(&self) -> bool {
+        self.file.get::<PipeEnd>().is_some()
     }
 
     fn position(&self) -> &Cell<u64> {
@@ -80,8 +88,8 @@ impl End {
 fn copy_all(kernel: &mut Kernel, from: &End, to: &End, len: usize) -> Answer<usize> {
     loop {
         let done = kernel.call().progress;
-        let may_wait = done == 0 || (!kernel.is_interrupted() && to.file.get::<PipeEnd>().is_none());
-        match copy_once(kernel, from, to, len.min(i32::MAX as usize) - done, may_wait) {
+        let may_wait = done == 0 || (!kernel.is_interrupted() && !to.is_pipe());
+        match copy_once(kernel, from, to, len.min(TRANSFER_BYTES_MAX) - done, &|_| may_wait) {
             Ok(0) => return Ok(done),
             Ok(len) => kernel.call().progress += len,
             Err(Errno(_)) if done > 0 => return Ok(done),
@@ -91,11 +99,11 @@ fn copy_all(kernel: &mut Kernel, from: &End, to: &End, len: usize) -> Answer<usi
 }
 
 /// Copies what is there now. Only the bytes that the destination has taken are removed from the source.
-fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: bool) -> Answer<usize> {
-    let flags = Flags(bits_if(!may_wait, libc::MSG_DONTWAIT));
+fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: &dyn Fn(&End) -> bool) -> Answer<usize> {
+    let flags = |end| Flags(bits_if(!may_wait(end), libc::MSG_DONTWAIT));
     ensure(to.file.is_writable(), libc::EBADF)?;
     let mut bytes = match read_once(kernel, &from.file, len.min(CHUNK_BYTES), from.position(), true) {
-        Err(Errno(libc::EAGAIN)) => return block(kernel, &from.file, READABLE, flags),
+        Err(Errno(libc::EAGAIN)) => return block(kernel, &from.file, READABLE, flags(from)),
         packet => packet?.bytes,
     };
     bytes.truncate(len);
@@ -104,7 +112,7 @@ fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: bo
     }
     let len = match write_once(kernel, &Destination::at(&to.file, to.position()), Packet { bytes, ..Packet::default() })
     {
-        Err(Errno(libc::EAGAIN)) => return block(kernel, &to.file, WRITABLE, flags),
+        Err(Errno(libc::EAGAIN)) => return block(kernel, &to.file, WRITABLE, flags(to)),
         len => len?,
     };
     read_once(kernel, &from.file, len, from.position(), false)?;

@@ -13,7 +13,7 @@ use crate::linux::{
 /// The number of bytes that are copied at a time. It is more than the largest datagram.
 pub const CHUNK_BYTES: usize = 512 << 10;
 /// The most bytes that one call moves (`MAX_RW_COUNT` in Linux).
-const TRANSFER_BYTES_MAX: usize = 0x7fff_f000;
+pub const TRANSFER_BYTES_MAX: usize = 0x7fff_f000;
 /// The number of bytes that the trace shows.
 const SHOWN_BYTES: usize = 32;
 

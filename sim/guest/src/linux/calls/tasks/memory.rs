@@ -27,8 +27,8 @@ pub fn mmap(
     let file = kernel.file(fd)?;
     ensure(file.is_readable(), libc::EACCES)?;
     if let Some(contents) = file.inode.contents() {
-        // A shared mapping of the host's file would not show later writes. Those are to be expected for the machine's own
-        // files, but not for the large files of the system, which are not worth a copy.
+        // A shared mapping of the host's file would not show later writes. So a file in the machine's home is copied
+        // first. The files of the system are not, because they are large and programs do not write them.
         if flags.has(libc::MAP_SHARED) && file.path.starts_with(HOME.as_bytes()) {
             contents.make_writable(&file.path, u64::MAX)?;
         }
