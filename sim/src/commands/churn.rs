@@ -114,7 +114,7 @@ fn growth(samples: &[Sample]) -> Option<String> {
         return Some(format!("only {more} members were removed after day {BASE_DAY}, which proves nothing"));
     }
     let ids = more * REMOVED_ID_BYTES * 3;
-    // A checkpoint or a replacement may be in progress when a day ends.
+    // The bounds have some slack, because a checkpoint or a replacement may be in progress when a day ends.
     let bounds = [
         ("tasks", last.tasks as u64, first.tasks as u64 + 30),
         ("files", last.files as u64, first.files as u64 + 12),

@@ -1,5 +1,5 @@
-//! Implements `show --fork`, which continues a failing run from some moment in other ways, and counts how often it
-//! still fails.
+//! Implements `show --fork`. It replays a failing run up to a chosen moment, continues from there with different faults
+//! or latencies, and counts how often the failure still occurs.
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroUsize,

@@ -1,4 +1,4 @@
-//! Lets a command have a last word when it is interrupted, and ends its child processes with it.
+//! Lets a command print a final message when it is interrupted, and makes its child processes exit when it does.
 use std::{
     process::Command,
     sync::{
@@ -14,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The signal that has arrived, or 0.
 static SIGNAL: AtomicI32 = AtomicI32::new(0);
 
-/// Notes the signal, and lets a second one end the process at once.
+/// Records the signal. A second signal then ends the process immediately.
 extern "C" fn note(signal: i32) {
     SIGNAL.store(signal, SeqCst);
     set_handler(signal, libc::SIG_DFL);
@@ -33,7 +33,7 @@ pub fn is_interrupted() -> bool {
 pub fn interruptible(work: impl FnOnce() + Send, last_word: impl FnOnce()) {
     let earlier = [libc::SIGINT, libc::SIGTERM].map(|signal| {
         let handler = set_handler(signal, note as extern "C" fn(i32) as libc::sighandler_t);
-        // A shell makes its background jobs ignore SIGINT.
+        // A signal that was ignored stays ignored. For example, a shell makes its background jobs ignore SIGINT.
         if handler == libc::SIG_IGN {
             set_handler(signal, handler);
         }
@@ -75,6 +75,7 @@ pub fn end_with_parent(child: &mut Command) {
     unsafe { child.pre_exec(bind) };
 }
 
-/// Does nothing, so the child finishes its run unless it gets the signal, too.
+/// Does nothing on systems other than Linux. There the child finishes its run, unless it also receives the signal that
+/// interrupted its parent.
 #[cfg(not(target_os = "linux"))]
 pub fn end_with_parent(_: &mut Command) {}

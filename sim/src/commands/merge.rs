@@ -1,4 +1,4 @@
-//! `merge`: one report of several sweeps, or of all shards of one.
+//! `merge`: combines the results of several sweeps, or of all shards of one sweep, into one report.
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,

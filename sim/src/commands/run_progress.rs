@@ -1,4 +1,5 @@
-//! Shows how far a run is: as a bar on a terminal, and otherwise as a line now and then if the run takes long.
+//! Shows the progress of a run. A terminal gets a progress bar. Without a terminal, a long run prints a progress line
+//! periodically.
 use std::{
     cell::Cell,
     time::{Duration, Instant},
@@ -13,7 +14,7 @@ use super::common::progress_bar;
 /// The time after which the speed of a run counts as known.
 const MEASURED: Duration = Duration::from_secs(3);
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
-/// The estimated remaining time from which a run counts as long enough for a warning.
+/// A warning is printed if the estimated remaining time reaches this threshold.
 const LONG: Duration = Duration::from_secs(45);
 
 pub struct RunProgress<'a> {

@@ -264,8 +264,8 @@ impl Shrinking<'_> {
         self.reduce(0, number, with);
     }
 
-    /// Removes each fault without which the run can still fail, even if that takes another order of tasks or another
-    /// seed.
+    /// Removes each fault that the failure does not need. A fault counts as unneeded if the run still fails without it,
+    /// possibly with another order of tasks or another seed.
     fn drop_faults_with_luck(&mut self) -> Needs {
         while !self.best.faults.is_empty() {
             let others = (1..=INTERLEAVINGS).map(|luck| self.best.with_luck(luck)).collect();

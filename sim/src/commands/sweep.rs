@@ -178,7 +178,7 @@ fn sweep(args: &Args) -> Result<u8, String> {
         eprintln!("{}: the seeds are those of --seeds {}..{}", program::name(), seeds.first, seeds.last);
         seeds
     });
-    // Other sweeps may be running at the same time.
+    // The folder's name includes the process id, because other sweeps may be running at the same time.
     let own = || Path::new(RUNS).join(format!("sweep-{}", std::process::id()));
     let saved_runs = args.results.as_ref().map_or_else(own, |dir| dir.join(rows::SAVED));
     let (mut totals, mut done) = (Totals::default(), BTreeSet::new());

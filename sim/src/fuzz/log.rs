@@ -1,4 +1,5 @@
-//! A WAL segment from which a member starts, and the `.snap` file that lists the members at the segment's beginning.
+//! Fuzzes the readers of two files that a member starts from: a WAL segment, and the `.snap` file that lists the
+//! members as of the segment's beginning.
 use std::sync::LazyLock;
 
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 //! much memory.
 //!
 //! Each input is a valid sample with some random changes, and depends only on the seed and its number. Where a format
-//! has checksums, half of the inputs get valid ones, so that the code behind them is reached.
+//! has checksums, half of the inputs get valid checksums, so that they reach the code after the checksum verification.
 //!
 //! This module uses no other part of this crate.
 mod backend;
@@ -21,8 +21,8 @@ use std::{
 use detcd_sim_core::monitor::memory;
 use detcd_world::seed::{Draw, Seed};
 
-/// A reader may allocate this many bytes, plus [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf
-/// reserves up to 10 MB for a length that a message only claims.
+/// A reader may allocate this many bytes, plus [`MEMORY_FACTOR`] for each byte of its input. The base is this large
+/// because raft-rs's protobuf decoder reserves up to 10 MB based on a length field, even if the data is not there.
 pub const MEMORY_BASE_BYTES: usize = 12 << 20;
 pub const MEMORY_FACTOR: usize = 400;
 

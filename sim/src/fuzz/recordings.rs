@@ -12,8 +12,8 @@ use super::{Reader, mutate, peers, requests};
 
 pub static RECORDING: Reader = Reader { name: "recording", samples: LazyLock::new(samples), damage, read, excesses };
 
-/// Makes one recording for each sample message. It begins with a replica that has handled that message, and has the
-/// sample messages as its inputs.
+/// Makes one recording for each sample message. The recording begins with a replica that has handled that message, and
+/// has the sample messages as its inputs.
 fn samples() -> Vec<Vec<u8>> {
     let inputs: Vec<_> = peers::messages().into_iter().map(Input::Message).collect();
     let sample = |first: &Input| {

@@ -1,4 +1,4 @@
-//! Injects the faults of a schedule into real processes, each as its [`Effect`] says.
+//! Injects the faults of a schedule into real processes. Each fault's [`Effect`] defines what it does to them.
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use detcd_history::{Event, NodeNumber, Text};

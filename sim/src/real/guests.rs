@@ -1,4 +1,4 @@
-//! The members as guests, on the simulated network and clocks.
+//! Runs the members as guests, that is, as real binaries on the simulated network and clocks.
 use std::{collections::BTreeMap, io, path::Path};
 
 use detcd_history::{Event, ExitKind, NodeNumber};

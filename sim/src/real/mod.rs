@@ -1,7 +1,7 @@
 //! Runs a scenario against any program that has etcd's flags.
 //!
-//! The clients, the schedule of faults, the history and the page are those of simulated runs. Only the checkers that
-//! need nothing but the clients' calls can judge. The members are of one of two kinds (`members.rs`):
+//! The clients, the schedule of faults, the history and the page are those of simulated runs. A checker can be used
+//! only if it needs nothing but the clients' calls. The members are of one of two kinds (`members.rs`):
 //!
 //! - `processes.rs`: they run in network namespaces and in real time, and `sockets.rs` connects the clients to them. A
 //!   seed gives the same plan, but not the same run.

@@ -55,7 +55,8 @@ impl Excuse {
     }
 }
 
-/// Returns a command without the caller's environment variables, because they could lead a member to other data.
+/// Returns a command without the caller's environment variables, because those variables could point a member at a
+/// different data directory.
 fn child(program: &str) -> Command {
     let mut command = Command::new(program);
     let is_passed_on = |name: &str| ["PATH", "TMPDIR"].contains(&name);

@@ -1,5 +1,5 @@
-//! Members have the same entry for an index and a term, and the same state after each entry. Each applies its entries
-//! in order.
+//! Checks that all members have the same entry for a given index and term, that they have the same state after each
+//! entry, and that each member applies its entries in order.
 //!
 //! `log_matching` and `state_machine_safety` check more, but need a history from the first entry on.
 //!
@@ -80,7 +80,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns whether the checker accepts the last event, after n1 has reported the earlier ones.
+    /// Returns whether the checker accepts the event `last` from `node`, after n1 has reported one appended and one
+    /// applied entry.
     fn holds(node: usize, last: NodeEvent) -> bool {
         let mut checker = Agreement::default();
         let mut observe = |node, event| {

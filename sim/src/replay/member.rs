@@ -1,4 +1,4 @@
-//! Steps the core through the recording of one member, and keeps the events of a part of it.
+//! Replays one member's recording through the core, and keeps the events from one part of the recording.
 use std::{
     collections::{BTreeSet, VecDeque},
     panic::{AssertUnwindSafe, catch_unwind},
@@ -171,7 +171,7 @@ fn seen(input: &Input) -> Option<Seen> {
     })
 }
 
-/// Replaces with 0 the hashes and digests that cannot be compared with other members'.
+/// Zeroes the event's hashes and digests if they cannot be compared with those of other members.
 fn known(mut event: NodeEvent, is_masked: bool, has_digest: bool) -> NodeEvent {
     match &mut event {
         NodeEvent::Appended { hash, .. } if is_masked => *hash = 0,

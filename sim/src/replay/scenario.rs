@@ -1,7 +1,7 @@
 //! Turns the last seconds of recordings into a scenario: their writes and reads, and the faults that their events
 //! suggest.
 //!
-//! The scenario begins with an empty cluster, so it resembles what has happened and does not repeat it.
+//! The scenario begins with an empty cluster, so it only approximates what happened.
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,

@@ -1,6 +1,7 @@
 //! Merges the events of several members into one history.
 //!
-//! Their clocks differ. So each clock is moved forward just far enough that no message arrives before it was sent.
+//! The members' clocks differ, so each clock is moved forward just far enough that no message arrives before it was
+//! sent.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{event::NodeEvent, flight::Cause};
@@ -13,7 +14,7 @@ use super::member::{Member, Seen};
 /// The most characters of a write request that are shown.
 const WRITE_CHARS_MAX: usize = 200;
 
-/// Gives each member a node, in the order of their names.
+/// Assigns node numbers to the members, in the order of the members' names.
 pub fn number(members: &mut [Member]) {
     let mut all: Vec<_> = members.iter().map(|member| (member.config.name.clone(), member.config.id)).collect();
     all.sort();
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn clocks_that_are_late_are_put_forward() {
-        // Messages take 100 microseconds. The second clock is 5,000 behind, and the third one another 2,000.
+        // Messages take 100 microseconds. The second clock is 5,000 microseconds behind the first, and the third is
+        // 2,000 behind the second.
         let delays = [(1, 2, -1_900), (2, 1, 2_100), (0, 1, -4_900), (1, 0, 5_100)];
         assert_eq!(shifts(&delays, 3), [0, 4_901, 6_802].map(Duration::from_micros));
         assert_eq!(shifts(&[(0, 1, 100), (1, 0, 100)], 2), [Duration::ZERO; 2]);

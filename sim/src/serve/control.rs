@@ -31,7 +31,7 @@ pub enum Command {
     Inject(Vec<u8>),
     /// Ends the fault with this id.
     End(String),
-    /// Lists the faults that are active, or wait for their event.
+    /// Lists the faults that are active or are waiting for their trigger.
     List,
     Report,
 }
@@ -152,7 +152,7 @@ impl Control {
         }
     }
 
-    /// Returns the ids of faults that were asked for and wait for their event.
+    /// Returns the ids of the requested faults that are still waiting for their trigger.
     fn waiting(&self) -> Vec<String> {
         let injected = self.injector.injected();
         let asked = self.served.lock().faults.iter().map(|entry| entry.name.clone()).collect::<Vec<_>>();

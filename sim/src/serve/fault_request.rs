@@ -7,7 +7,8 @@ use serde_json::Value as Json;
 use toml::{Table, Value, de::DeTable};
 
 const EXAMPLE: &str = r#"{"kind":"power_loss","on":"leader","duration_ms":2000}"#;
-/// The duration of a fault without `duration_ms`. It lasts until it is ended, but no longer than any fault may.
+/// The duration of a fault that was requested without `duration_ms`. This is the maximum for any fault, so such a fault
+/// normally lasts until a request ends it.
 const DURATION_MS_MAX: i64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
 /// The fields that a request may not set, because its fault begins at once or at an event.

@@ -251,7 +251,8 @@ async fn forward(net: Arc<dyn Net>, node: NodeNumber, mut stream: DuplexStream, 
     }
 }
 
-/// Ends all faults, and lets the cluster show that it recovers. No client is left, so this need not take real time.
+/// Ends all faults, and runs the recovery phase with simulated clients. No real client is left, so the simulation may
+/// run faster than real time.
 async fn finish(plan: &Plan, cluster: &Cluster, recorder: &Recorder, injector: &Injector, shared: &Mutex<Shared>) {
     let (time, scenario, seed) = (&cluster.time, &plan.scenario, Seed(plan.seed));
     injector.end_all();

@@ -1,4 +1,4 @@
-//! One member of a small space as a value, and what it does at an event.
+//! The state of one member during model checking, and how that state changes at each event.
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use detcd_core::{
@@ -110,7 +110,7 @@ fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
 }
 
 impl Member {
-    /// Creates a member. Members 1 to 3 are the initial ones, and member 4 has an empty disk.
+    /// Creates a member. Members 1 to 3 form the initial cluster, and member 4 has an empty disk.
     pub fn new(id: u64) -> Member {
         let recovered = if id <= 3 { bootstrap_log(&[1, 2, 3].map(described)) } else { Recovered::default() };
         Member {

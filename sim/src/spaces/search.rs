@@ -10,9 +10,9 @@
 //! - If n2 and n3 play the same role in the space, each order of events has a mirror image. So the first timeout, crash
 //!   or call at either of them is at n2. The two differ only in their ids, and in their random timeouts.
 //!
-//! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That
-//! allows more than can happen, so if it finds no violation there is none. Otherwise a second search, which joins
-//! nothing, decides.
+//! Many states differ only in old messages. A first search joins them into one state that has the messages of all. This
+//! over-approximates what can happen, so if the first search finds no violation, there is none. If it finds one, a
+//! second search that joins no states decides whether the violation is real.
 use std::{
     borrow::Cow,
     collections::{HashMap, VecDeque},
@@ -43,7 +43,7 @@ pub struct Explored {
     pub states: usize,
     /// The number of events that led from one state to another.
     pub transitions: u64,
-    /// The number of different states of single members.
+    /// The number of distinct states that individual members have reached.
     pub members: usize,
     /// Whether every state was visited.
     pub is_complete: bool,
@@ -120,7 +120,8 @@ struct State {
     origin: Option<(u32, u8, Event)>,
 }
 
-/// A member after an event together with its new items, or else the rule that it breaks.
+/// The result of an event at a member: the member's new state and the items that it has produced, or the rule that it
+/// has broken.
 type Outcome = Result<(MemberNumber, Rc<[ItemNumber]>), Rc<str>>;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
@@ -141,7 +142,7 @@ struct Search<'a> {
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
     /// The index of the last entry at the start of the space. Facts about earlier entries are not kept, because they
-    /// follow from the facts about this one.
+    /// follow from the facts about the entry at this index.
     first: Option<Index>,
     /// The number that [`Key::same`] uses for each set of items. `None` if the search joins no states.
     sets: Option<Map<Vec<ItemNumber>, u32>>,

@@ -1,4 +1,4 @@
-//! The results of many runs: as lines in files, added up, and as reports.
+//! Stores the results of many runs as lines in files, adds them up, and renders reports.
 //!
 //! This module uses no other part of this crate.
 pub mod publish;

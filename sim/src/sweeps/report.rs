@@ -104,7 +104,7 @@ pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
 
 /// Returns commands with which GitHub Actions shows the failures beside the scenario files.
 pub fn annotations(totals: &Totals) -> String {
-    // A line break would end the command.
+    // Line breaks are escaped, because one would end the GitHub Actions command.
     let escape = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let mut out = String::new();
     for ((result, failure), group) in &totals.groups {

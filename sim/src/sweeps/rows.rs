@@ -10,7 +10,7 @@ use std::{
 use detcd_sim_core::report::Summary;
 use serde::{Deserialize, Serialize};
 
-/// The folder with the saved runs, beside the files.
+/// The name of the folder with the saved runs. It is in the same directory as the result files.
 pub const SAVED: &str = "saved";
 /// The prefix of the files' names.
 const NAME: &str = "runs";

@@ -4,7 +4,7 @@
 //! Batches become durable in order. Among the batches that are not durable yet, a crash keeps some prefix, plus some
 //! entries of the batch that follows this prefix.
 //!
-//! This file uses only the core, because `node/core/tests/scripts` includes this file.
+//! This file may depend only on the core, because it is also compiled into `node/core/tests/scripts`.
 use std::collections::VecDeque;
 
 use detcd_core::{
@@ -42,12 +42,12 @@ impl BatchDisk {
         self.pending.push_back((batch, snapshot));
     }
 
-    /// The batches that the member waits for.
+    /// The ids of the pending batches that need an fsync. The member waits for these to become durable.
     pub fn awaited(&self) -> impl DoubleEndedIterator<Item = PersistId> {
         self.pending.iter().filter(|(batch, _)| batch.sync).map(|(batch, _)| batch.id)
     }
 
-    /// Makes this batch durable, and all before it.
+    /// Makes the batch `last` and all earlier batches durable.
     pub fn complete(&mut self, last: PersistId) {
         while let Some((batch, snapshot)) = self.pending.pop_front_if(|(batch, _)| batch.id <= last) {
             if let Some(snapshot) = snapshot {

@@ -10,7 +10,7 @@ use futures::future::LocalBoxFuture;
 
 pub use crate::monitor::store_observer::Witness;
 
-/// Runs a node of the release. Returns how it has ended, and why.
+/// A function that runs a node of the earlier release, and returns the kind of the node's exit and the reason for it.
 pub type Run = fn(Config, Host, Stop, Witness) -> LocalBoxFuture<'static, (ExitKind, String)>;
 
 /// The entry point of the earlier release. It must be set before the first run.

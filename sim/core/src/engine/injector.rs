@@ -49,8 +49,8 @@ pub struct FaultStats {
     pub injected: u64,
     /// The number of injected faults that had a visible effect.
     pub effective: u64,
-    /// The total number of effects. Each kind of fault counts its own: kills, bytes held back, connections reset, and
-    /// so on.
+    /// The total number of effects. Each kind of fault defines what counts as an effect: kills, bytes held back,
+    /// connections reset, and so on.
     pub effects: u64,
     /// The reasons why planned faults were not injected, each with the number of such faults.
     #[serde(default)]
@@ -147,8 +147,8 @@ impl Injector {
         self.context.state.lock().injected.clone()
     }
 
-    /// Tells a fault to end. It ends as soon as it has repaired what it did. A fault that has not begun is not
-    /// injected.
+    /// Tells the fault with this id to end. An active fault ends as soon as it has undone its changes. A fault that has
+    /// not begun yet will not be injected.
     pub fn end(&self, id: &str) {
         let mut state = self.context.state.lock();
         state.early_ends.as_mut().expect("the injector is open").ids.insert(id.to_owned());
@@ -206,8 +206,8 @@ impl Injector {
         }
     }
 
-    /// Cuts these links, each given as (from, to), until [`Injector::reconnect`] is called. This is independent of
-    /// faults that cut the same links: neither ends the other.
+    /// Cuts these links, each given as (from, to), until [`Injector::reconnect`] is called. If a fault cuts the same
+    /// link, the link stays cut until both that fault has ended and `reconnect` has been called.
     pub fn cut(&self, links: &[(IpAddr, IpAddr)]) {
         self.context.cut(links);
     }

@@ -1,5 +1,5 @@
-//! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` does so with whole nodes,
-//! `fast` with their cores.
+//! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` simulates whole nodes, and
+//! `fast` simulates only their cores.
 //!
 //! This module may use every other module except `report`.
 pub mod batch_disk;

@@ -1,4 +1,5 @@
-//! Runs a plan with guests a second time, because a real process may depend on things that the seed does not control.
+//! Repeats a run that has guests (real binaries inside the simulation), and compares the two runs. This is needed
+//! because a real process may depend on things that the seed does not control.
 use std::time::Duration;
 
 use detcd_oracle::checkers::Verdict;
@@ -14,16 +15,16 @@ const SHARE: u64 = 10;
 const CAUSES: &str =
     "The usual causes are files of your computer that change during the runs, and the instruction rdrand";
 
-/// Like [`runner::run`], but repeats a run with guests if it fails, and now and then if it passes. The result of the
-/// comparison becomes a row of the report.
+/// Like [`runner::run`], but if the plan has guests, repeats every failing run and a sample of the passing runs. A row
+/// of the report says whether the two runs matched.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     let mut run = runner::run(plan, progress);
     confirm(&mut run, plan, |plan| runner::run(plan, progress));
     run
 }
 
-/// Repeats a run with guests if it has failed, or at random if it has passed, and compares the two runs. `execute` must
-/// be the function that produced `run` from `plan`.
+/// If `run` has guests, repeats it and compares the two runs. Every failing run is repeated, but only a sample of the
+/// passing runs. `execute` must be the function that produced `run` from `plan`.
 pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
     let has_failed = run.abort.is_some() || run.has_violation();
     let is_drawn = Seed(plan.seed).child("repetition", 0).draws().below(SHARE) == 0;

@@ -58,7 +58,8 @@ pub struct Plan {
     pub bug: Option<InjectedBug>,
     /// A file that gets a line for every event in the run's hash.
     pub trace: Option<PathBuf>,
-    /// The system calls of an earlier run of this plan, with which those of this run are compared.
+    /// If this run repeats an earlier run of the plan, the fingerprints of the earlier run's system calls. This run's
+    /// system calls are compared with them.
     pub repeats: Option<Fingerprints>,
     pub fork: Option<Fork>,
     pub recording: Recording,
@@ -242,7 +243,8 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
     // abort, without the history or the checkers' results.
     let results = recorder.and_then(|recorder| {
         recorder.try_with(LOCK_TIMEOUT, |record| {
-            // A run that was aborted has not written the end of its trace. An error must not cost it its report.
+            // An aborted run has not flushed its trace yet. A write error is ignored, so that the run still gets a
+            // report.
             let _ = record.flush();
             let history = std::mem::take(&mut record.history);
             (record.hash(), history, record.checkers.finish(), std::mem::take(&mut record.guest_calls))

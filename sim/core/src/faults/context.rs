@@ -105,7 +105,7 @@ pub struct Injection<'a> {
     /// The time at which the fault ends.
     pub end: Duration,
     /// The time at which a fork of the run drops this fault. If that is before `end`, the fault stops early, as far as
-    /// it can. This time has no influence on anything that happens before it.
+    /// it can. Until that time, the fault behaves exactly as it does in the original run.
     pub dropped_at: Duration,
     /// A random order of the nodes. It decides the sides of a partition, and which members the operator asks first.
     pub order: Order,
@@ -152,7 +152,7 @@ impl Context {
         self.record_healthy();
     }
 
-    /// Waits until the process has ended by itself, at the latest until this time. Returns whether it has.
+    /// Waits until the process exits by itself or the deadline `until` passes. Returns whether the process has exited.
     pub(crate) async fn wait_for_exit(&self, number: NodeNumber, until: Duration) -> bool {
         while self.time.now() < until && self.cluster.exit(number).is_none() {
             self.time.sleep_until((self.time.now() + Duration::from_millis(20)).min(until)).await;

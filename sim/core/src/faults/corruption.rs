@@ -181,8 +181,8 @@ impl Fault for DiskRollback {
     ///
     /// If the member has not restarted since the copy was made, it cannot tell the copy from its current disk. The
     /// rollback therefore waits until the other members hold everything that was acknowledged, and a forgotten vote can
-    /// no longer decide an election. If the member has restarted, the rollback happens once all other members have met
-    /// the new process, even if it loses data.
+    /// no longer decide an election. If the member has restarted, the rollback happens once all other members have
+    /// connected to the new process, even if the rollback loses data.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
@@ -254,7 +254,7 @@ impl Injection<'_> {
 }
 
 impl Context {
-    /// Whether this machine runs a member, and all other members have met its current process.
+    /// Whether this machine runs a member, and all other members are connected to that member's current process.
     fn is_known_to_all(&self, number: NodeNumber) -> bool {
         let Members { voters, learners } = self.recorder.members();
         let own = self.cluster.member(number);
@@ -263,7 +263,7 @@ impl Context {
     }
 
     /// Records that the machine's data directory is replaced with one that its current process has not written to. Also
-    /// records which members have met that process. Must be called right before the directory is replaced.
+    /// records which members are connected to that process. Must be called right before the directory is replaced.
     pub fn record_wrong_directory(&self, node: NodeNumber) {
         self.recorder.record(Event::WrongDirectory { node, known_to: self.recorder.have_met(node).into() });
     }
@@ -276,7 +276,7 @@ impl Context {
         }
     }
 
-    /// Once all faults are over, gives each member whose disk damage is still undetected a last chance to notice it.
+    /// Once all faults are over, gives members a last chance to detect disk damage that they have not noticed so far.
     /// Afterwards the member may no longer stop because of the damage.
     pub async fn wait_for_detection(&self) {
         let undetected = mem::take(&mut self.state.lock().undetected);

@@ -1,5 +1,5 @@
-//! The fields of a fault. One description of each field serves to read it, document it, choose its random value and
-//! print it.
+//! The fields of a fault. Each field is described once, and that description is used to parse the field, to document
+//! it, to choose its random value and to print it.
 use std::ops::RangeInclusive;
 
 use detcd_world::seed::Seed;
@@ -16,7 +16,7 @@ pub const REQUIRED: Span = Span { min: 1, max: 0 };
 
 /// The action to perform on each field that [`Fault::fields`](super::Fault::fields) visits.
 pub enum FaultFields<'a, 'f> {
-    /// Reads the field from a scenario, or describes it for the JSON Schema. Its current value is the default.
+    /// Reads the field from a scenario, or describes it for the JSON Schema. The field's current value is the default.
     Read(&'a mut Fields<'f>),
     /// Replaces a range with a random number from it. Each number has its own seed, and `drawn` counts them.
     Draw { seed: Seed, drawn: u64 },
@@ -86,8 +86,8 @@ impl FaultFields<'_, '_> {
         }
     }
 
-    /// Excludes a visited field that is meaningless together with the other fields. A scenario may not set it, and it
-    /// is not listed.
+    /// Excludes a field that has already been visited, because the values of the other fields make it meaningless. A
+    /// scenario that sets the field gets the error `expected`, and the field is left out when the fault is printed.
     pub fn exclude(&mut self, name: &str, expected: &str) {
         match self {
             FaultFields::Read(fields) if fields.is_set(name) => fields.wrong(name, expected),

@@ -80,7 +80,8 @@ impl Fault for ReplaceMember {
         (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
     }
 
-    /// Returns 1 if the member was replaced, and 1 more if the removed one refused to run with its old data.
+    /// Returns the number of effects. Replacing the member counts as one. With `keep_data`, it counts as another if the
+    /// removed member refuses to run when it is restarted with its old data.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -196,8 +197,8 @@ impl Fault for AddWithoutStart {
 /// The interval at which a new process is polled.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The operator forgets `--initial-cluster-state existing`. The new member must notice that there is a cluster, and do
-/// nothing.
+/// The operator forgets `--initial-cluster-state existing`. The new member must notice that the cluster already exists,
+/// and must not create a second one.
 #[derive(Debug, Clone)]
 struct AddWithFlagsOfNewCluster;
 
@@ -217,8 +218,8 @@ impl Fault for AddWithFlagsOfNewCluster {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the new member refused to create a new cluster. The run ends with a violation if the member creates
-    /// a cluster although it could have reached the member that added it, and so learned of the existing cluster.
+    /// Returns 1 if the new member refused to create a new cluster. Creating one is a violation if the member that
+    /// handled the addition was reachable, because the new member could then have learned of the existing cluster.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;

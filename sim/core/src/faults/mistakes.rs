@@ -1,5 +1,5 @@
-//! Mistakes that operators make with data directories. The member must notice and stop, before it votes or acknowledges
-//! entries that it must not. A new member on an empty disk then replaces it.
+//! Mistakes that operators make with data directories. The member must notice and stop, before it casts an unsafe vote
+//! or sends an unsafe acknowledgement. A new member on an empty disk then replaces it.
 use detcd_history::Damage;
 use tonic::async_trait;
 

@@ -57,8 +57,8 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
     families.into_iter().flatten().collect()
 }
 
-/// The faults that may stay active until the end of the run on some members, while a quorum of the other members
-/// recovers.
+/// The faults that may be made permanent. Such a fault stays active on a minority of the members until the run ends,
+/// and the remaining quorum must recover without them.
 pub(crate) fn lasting() -> Vec<Box<dyn Fault>> {
     let families = [process::lasting(), network::lasting(), disk::lasting()];
     families.into_iter().flatten().collect()
@@ -101,8 +101,8 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         None
     }
 
-    /// Injects the fault, and ends it when `injection.end` has come. Returns the number of effects that were seen,
-    /// which each kind defines for itself. A fault without an effect proves nothing.
+    /// Injects the fault, and ends it when `injection.end` has come. Returns the number of effects that were observed.
+    /// Each kind of fault defines what counts as an effect. A fault without an effect proves nothing.
     async fn inject(&self, injection: &Injection<'_>) -> u64;
 }
 

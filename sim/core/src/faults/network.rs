@@ -341,7 +341,7 @@ impl Injection<'_> {
         links
     }
 
-    /// The machines at the other ends of the selected `links` of the machine `own`.
+    /// The addresses of the machines that `links` selects (nodes, clients or both), except for `own`.
     fn others_than(&self, own: IpAddr, links: Links) -> Vec<IpAddr> {
         let nodes = self.context.cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
         let clients = self.context.clients.iter().copied().filter(|_| links.clients());

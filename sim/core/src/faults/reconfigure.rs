@@ -12,7 +12,7 @@ use crate::monitor::target::Order;
 
 // All times are in election timeouts.
 
-/// The number of attempts in one election timeout.
+/// The number of times per election timeout that a change is attempted.
 const ATTEMPTS: u32 = 5;
 /// The time that a removed member gets to learn of its removal and to shut down, in election timeouts. Afterwards its
 /// machine is switched off.
@@ -262,8 +262,8 @@ impl Context {
     }
 
     /// Starts the member on this machine if it was added to a one-member cluster but never started. That happens if the
-    /// sole member loses power before it answers the request to add it. Until the new member runs, there is no quorum,
-    /// not even to remove it again.
+    /// original member loses power before it answers the add request. Until the new member runs, the cluster has no
+    /// quorum, so it cannot even remove the new member again.
     async fn start_missing_half(&self, asked: NodeNumber, machine: NodeNumber) {
         let url: Text = Arc::from(peer_url(machine));
         if self.cluster.member(machine) == 0

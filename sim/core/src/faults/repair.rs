@@ -62,8 +62,8 @@ impl Fault for Repair {
 }
 
 /// Waits until the repair is over, because a member is not healthy while it waits for a quorum to confirm its data.
-/// Other faults may delay the repair until after they have ended. The repair is over when the member removes the file
-/// that orders it, which it does even if it gives up.
+/// Other faults may delay the repair, so it may outlast them. The repair is over when the file `member/repair` is gone.
+/// The member removes that file even if it abandons the repair.
 async fn wait_for_repair(injection: &Injection<'_>) {
     let context = injection.context;
     let target = injection.target();

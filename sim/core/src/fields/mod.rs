@@ -271,8 +271,8 @@ pub struct Fields<'a> {
     /// If set, no file is read and the schema is generated instead. If the table can have several variants, the number
     /// says which of them to describe.
     describing: Option<usize>,
-    /// Whether the file names no known variant for this table. If so, the table's unknown fields are not reported as
-    /// mistakes.
+    /// Whether the file fails to select a valid variant for this table. In that case the table's unknown fields are not
+    /// reported as mistakes.
     open: bool,
 }
 

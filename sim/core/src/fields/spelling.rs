@@ -1,6 +1,6 @@
 //! Finds the name that a misspelled name was meant to be.
 
-/// Words that other tools, or other parts of this one, use for one of our names.
+/// Synonyms of our names, as used by other tools or by other parts of the simulator.
 const SYNONYMS: [(&str, &str); 6] = [
     ("crash", "kill"),
     ("restart", "kill"),

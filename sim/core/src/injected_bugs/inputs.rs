@@ -1,4 +1,4 @@
-//! Bugs that change what a replica gets to see.
+//! Injected bugs that alter a replica's inputs.
 use bytes::Bytes;
 use detcd_core::{
     consensus::Message,
@@ -71,7 +71,7 @@ impl<R: Step> Broken<R> {
         is_counted.then(|| altered(message, |message| message.from = Some(voter.id.0)))
     }
 
-    /// Forges an acknowledgement of all committed entries by this member.
+    /// Forges a message in which `member` acknowledges all committed entries.
     fn acknowledgement_of(&self, member: MemberId) -> Message {
         let status = self.replica.status();
         altered(&Message::keep_alive(), |message| {

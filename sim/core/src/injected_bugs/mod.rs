@@ -28,7 +28,7 @@ pub use self::replica::Broken;
 
 /// The term of a new cluster's first leader.
 const FIRST_TERM: u64 = 2;
-/// The time at which the bug `DeafMember` cuts one member off from what its clients send.
+/// The time from which the bug `DeafMember` drops everything that clients send to one member.
 const DEAF_AFTER: Duration = Duration::from_secs(1);
 
 /// The help of the command line shows these comments.
@@ -242,7 +242,7 @@ impl fmt::Display for BugChoice {
     }
 }
 
-/// Describes how a bug is found. `tests/sim/injected_bugs.rs` proves every row.
+/// Describes how an injected bug is detected. `tests/sim/injected_bugs.rs` verifies each of these descriptions.
 #[derive(Debug, Clone, Copy)]
 pub struct Detection {
     pub bug: InjectedBug,
@@ -414,8 +414,8 @@ impl InjectedBug {
         self.is_crude() || term > FIRST_TERM
     }
 
-    /// Returns the scenario of the fast world that finds this bug. Only bugs that the swarm of the full world is not
-    /// required to find have such a scenario.
+    /// Returns the fast-world scenario that finds this bug. There is one only if the full world's swarm is not required
+    /// to find the bug.
     pub fn storm(self) -> Option<&'static str> {
         use InjectedBug::*;
         match self {
@@ -428,7 +428,7 @@ impl InjectedBug {
         }
     }
 
-    /// Whether no single run can show the bug, but only the comparison of two.
+    /// Whether the bug can be detected only by comparing two runs.
     pub fn needs_comparison(self) -> bool {
         let compares = |row: &Detection| matches!(row.found_by, FoundBy::Determinism);
         DETECTIONS.iter().any(|row| row.bug == self && compares(row))
@@ -442,7 +442,8 @@ impl InjectedBug {
         }
     }
 
-    /// Injects the bug if it belongs in the machines, that is, in their disks or links.
+    /// Injects the bug if it is implemented in the simulated cluster, such as in its disks or network links. Does
+    /// nothing for other bugs.
     pub fn inject(self, cluster: &Cluster, clients: &[IpAddr]) {
         let ignore_syncs = |paths: Paths, one_in| {
             cluster.nodes.iter().for_each(|node| node.machine.disk.ignore_syncs_of(paths.clone(), one_in));

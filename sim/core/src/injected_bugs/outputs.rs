@@ -1,4 +1,4 @@
-//! Bugs that change what a replica asks its driver to do.
+//! Injected bugs that alter a replica's outputs to its driver.
 use detcd_core::{
     event::NodeEvent,
     format::wal::HardState,

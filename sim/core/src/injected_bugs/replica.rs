@@ -1,4 +1,4 @@
-//! A replica that breaks its contract in one way.
+//! A wrapper that injects one bug into a replica, so that the replica deliberately breaks its contract.
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering::Relaxed},

@@ -5,7 +5,8 @@ use detcd_history::{ROOT, Request, Text};
 use super::InjectedBug as Bug;
 
 impl Bug {
-    /// The user whose latest token the member gets. `None` if it gets the call's own token.
+    /// Returns the user whose latest token the bug sends in place of the call's own token, or `None` if the bug leaves
+    /// this call alone. `own` is the user who makes the call.
     pub fn user_of_call(self, request: &Request, own: &Text) -> Option<Text> {
         let is_unchecked = match (self, request) {
             (Bug::UncheckedNestedTxn, Request::Txn(txn)) => {

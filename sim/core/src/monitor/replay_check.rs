@@ -1,5 +1,5 @@
-//! A flight recorder in a simulated member. Now and then its recording is replayed, which must end in the member's
-//! state.
+//! Runs a flight recorder in a simulated member. The recording is replayed periodically, and the replay must end in the
+//! member's current state.
 use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -63,8 +63,8 @@ fn play(player: &mut Player<'_>) -> Result<Vec<Output>, RecordingError> {
     Ok(outputs)
 }
 
-/// Checks that a recording that is cut off at any byte is either refused or replayed up to that point, even if its
-/// checksum is valid. This complements the fuzzer, whose states are less varied than those of a run.
+/// Checks the handling of a truncated recording with a valid checksum. Wherever it was cut, it must be either refused
+/// or replayed up to the cut. This complements the fuzzer, whose states are less varied than those of a run.
 fn play_beginning(recording: &[u8]) -> Result<(), RecordingError> {
     let random = u32::from_le_bytes(*recording.last_chunk().expect("it ends with its checksum"));
     let beginning = &recording[..random as usize % recording.len()];

@@ -81,7 +81,8 @@ impl Witness {
         self.recorder.record_last(Event::LeaseAnswer { node: self.node, lease: request.id.0, asked_at, told });
     }
 
-    /// If this input is a conf change that has a precondition, returns the event to record when the member accepts it.
+    /// If this input adds, promotes or removes a member, returns the event to record if the change is accepted. Only
+    /// these conf changes have preconditions to check.
     fn acceptance(&self, input: &Input) -> Option<Event> {
         let Input::ConfChange { change, peers, .. } = input else { return None };
         let change = match change {

@@ -1,6 +1,6 @@
 //! Targets: which nodes a fault is injected into.
 //!
-//! A scenario names a role, such as `leader`. The nodes that have it are found when the fault is injected.
+//! A scenario names a role, such as `leader`. The role is resolved to nodes when the fault is injected.
 use std::fmt;
 
 use detcd_history::NodeNumber;

@@ -1,6 +1,7 @@
 //! Observes the connections of a program, so that a report can show its requests to the cluster and the responses.
 //!
-//! The bytes may be anything. What is not understood is left out, and never changes the connection.
+//! A connection may carry arbitrary bytes. Traffic that cannot be parsed is left out of the report, and is still passed
+//! on unchanged.
 use std::{
     collections::BTreeMap,
     io,
@@ -27,7 +28,7 @@ use super::{log::Log, words};
 
 /// The size of the prefix of a gRPC message, which has a compression flag and the length.
 const MESSAGE_HEAD_BYTES: usize = 5;
-/// The most characters that are recorded of a text about a call. A longer text is cut off.
+/// The maximum length of a call's recorded description, in characters. A longer description is truncated.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Records the calls of one machine.
@@ -118,7 +119,7 @@ enum Frame {
 }
 
 impl Direction {
-    /// The frames that these bytes complete, each with its stream.
+    /// Consumes more bytes, and returns the frames that are now complete, each with its stream id.
     fn read(&mut self, mut bytes: &[u8]) -> Vec<(u32, Frame)> {
         let mut frames = Vec::new();
         while let Some(piece) = self.parser.piece(bytes) {

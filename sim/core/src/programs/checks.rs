@@ -29,7 +29,7 @@ impl Kind {
     }
 }
 
-/// Finds a check by its kind and name. Clones share their state.
+/// A registry in which checks are looked up by kind and name. Clones share their state.
 #[derive(Clone)]
 pub struct Checks {
     log: Log,

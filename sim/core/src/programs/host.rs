@@ -32,7 +32,7 @@ const DECADE: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// The name and the address of each machine of a run. A test may add machines while guests run.
 pub type Hosts = Arc<Mutex<Vec<(String, Ipv4Addr)>>>;
 
-/// The environment of a guest, from one start to its end.
+/// The environment of a guest. It lasts from one start of the program until the program ends.
 pub struct Host {
     pub name: Text,
     /// The guest's number in its run.

@@ -146,7 +146,7 @@ impl Programs {
             Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
         });
         let host = (name.clone(), version_4(address));
-        // A member that runs as a guest is already listed.
+        // A cluster member that runs as a guest is already in `hosts`.
         if options::is_host_name(&name) && !hosts.lock().contains(&host) {
             hosts.lock().push(host);
         }
@@ -169,8 +169,9 @@ impl Programs {
         guest
     }
 
-    /// Called when the run is over. Fails the run if something that should have happened by now has not. The guests are
-    /// ended first, so that none of them complains that the members are gone.
+    /// Called when the run is over. Fails the run if a program should have exited or printed a required line by now,
+    /// but has not. Then kills the guests. This must happen before the members stop, so that no guest complains that
+    /// the members are gone.
     pub fn finish(&self) {
         self.guests().iter().for_each(Guest::expect_done);
         self.0.reader.expect_printed();

@@ -62,8 +62,9 @@ impl Reader {
         }
     }
 
-    /// Whether this line came in the same write as the previous one. If so, the lines were buffered, and their order
-    /// relative to other programs' lines means nothing.
+    /// Whether the program seems to buffer its output. The sign of that is two consecutive lines for the same check at
+    /// the same simulated instant: an enter and a leave, or two writes. The order of buffered lines relative to other
+    /// programs' lines means nothing.
     fn is_buffered(&self, program: &str, meaning: &Meaning) -> bool {
         if !matches!(meaning, Meaning::Enter(_) | Meaning::Leave(_) | Meaning::Write(_)) {
             return false;

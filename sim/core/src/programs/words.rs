@@ -185,7 +185,7 @@ fn compare(it: &pb::Compare) -> Compare {
         CompareResult::Less => Relation::Less,
         CompareResult::Greater => Relation::Greater,
     };
-    // An operand whose kind differs from the target's counts as 0, or as empty.
+    // If the operand's type does not match the compare's target, the operand counts as 0, or as an empty value.
     let field = match (it.target(), &it.target_union) {
         (CompareTarget::Value, Some(TargetUnion::Value(value))) => Field::Value(text(value)),
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => Field::Version(*version),

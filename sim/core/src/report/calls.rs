@@ -12,9 +12,9 @@ use detcd_history::{Answer, Body, Delete, Event, KeyValue, Keys, Nanos, OpId, Ou
 use detcd_oracle::checkers::{AppliedEntry, AppliedWrite, LogReplay};
 use serde_json::{Value, json};
 
-/// The client number for the deletions that revoked leases cause.
+/// The client number to which a key's deletion is attributed if it was caused by revoking a lease.
 const LEADERS: u64 = 1_000_000;
-/// The deletions that revoked leases cause have call numbers after this one.
+/// Deletions caused by revoking a lease get call numbers above this value.
 const FIRST_REVOKED: u64 = 1 << 62;
 
 /// A call on a single key begins or ends.
@@ -135,8 +135,7 @@ fn all_keys(history: &[Stamped]) -> BTreeSet<Text> {
     all
 }
 
-/// The calls on single keys that this call becomes, each with its answer if there is one. Reads inside of transactions
-/// are left out.
+/// Splits a call into single-key calls, each with its answer if there is one. Reads inside transactions are left out.
 fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -> Vec<(Request, Option<&'a Body>)> {
     let one = |request| vec![(request, body)];
     match request {

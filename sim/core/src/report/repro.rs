@@ -55,7 +55,7 @@ impl Repro {
         Repro { claim: scenario.claim.clone(), found, faults, calls, outcome, acknowledged_min, settings }
     }
 
-    /// The file that repeats this run. `None` if the run has not failed, or is the fork of another one.
+    /// Returns the repro file for this run, or `None` if the run has not failed or is a fork of another run.
     pub fn of_run(plan: &Plan, run: &Run) -> Option<Repro> {
         let first = *symptoms(run).first().filter(|_| plan.fork.is_none())?;
         let Plan { seed, interleaving, bug, .. } = *plan;
@@ -109,7 +109,8 @@ impl Repro {
         repro
     }
 
-    /// Ends the faults at this time.
+    /// Shortens the fault phase to `run_ms`. Later faults are dropped, and faults that would still be active are cut
+    /// short.
     pub fn end_at(&mut self, run_ms: u64) {
         let end = Duration::from_millis(run_ms);
         self.settings.insert("run_ms".into(), Value::Integer(run_ms as i64));

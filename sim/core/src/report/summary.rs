@@ -143,7 +143,8 @@ impl Summary {
         self.failures.iter().find(|failed| failed.failure == *failure)
     }
 
-    /// If the run has a violation and a second run was different, returns the text that says how.
+    /// If the run has a violation and behaved differently when it was repeated, returns the description of the
+    /// difference.
     pub fn difference(&self) -> Option<&String> {
         let differs = self.checkers.iter().any(|row| row.name == REPETITION && row.result == RunResult::Undecided);
         self.why.last().filter(|_| differs && self.result == RunResult::Violated)
@@ -335,8 +336,8 @@ fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
     format!(" ({})", parts.join("; "))
 }
 
-/// Returns the last error with which a member refused a change that the operator asked for while a fault of this
-/// scenario entry was active.
+/// Looks at the changes that the operator requested while a fault of this scenario entry was active. Returns the error
+/// of the last change that a member refused.
 fn refused_change<'a>(name: &str, history: &'a [Stamped]) -> Option<&'a str> {
     let is_own = |fault: &str| describe::id_of_fault(fault).rsplit_once('/').is_some_and(|(entry, _)| entry == name);
     let (mut is_on, mut last) = (false, None);

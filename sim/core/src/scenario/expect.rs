@@ -102,7 +102,8 @@ impl Expect {
         }
     }
 
-    /// Reads the expected outcome. Only a scenario that expects the loss of the quorum may have faults that cause it.
+    /// Reads the expected outcome, and checks it against the faults. An outcome other than `converges` needs a fault
+    /// with `keep_quorum = false`. If such a fault may destroy data, the outcome must be `refuses`.
     fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
         let doc = "This is how the run must end. `stops` and `refuses` need a fault with `keep_quorum = false`.\n\n\
                    - `converges`: The cluster recovers.\n\

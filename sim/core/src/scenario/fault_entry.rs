@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct FaultEntry {
     /// The entry's name, which is unique in the scenario. The entry's random numbers come from a seed that is derived
-    /// from it.
+    /// from this name.
     pub name: String,
     pub fault: Box<dyn Fault>,
     pub target: Target,
@@ -203,7 +203,8 @@ impl Timing {
     }
 }
 
-/// Whether faults can be injected between these times.
+/// Returns whether the window from `from_ms` to `until_ms` is non-empty and ends by `run_ms`. If not, reports a mistake
+/// in the scenario.
 fn check_window(fields: &Fields, from_ms: u64, until_ms: u64, run_ms: u64) -> bool {
     if until_ms > run_ms {
         fields.wrong("until_ms", format!("expected at most run_ms = {run_ms}"));

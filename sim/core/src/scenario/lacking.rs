@@ -4,7 +4,7 @@ use detcd_history::Request;
 use super::{Recovers, Scenario, fault_entry::Timing, world::World};
 use crate::{faults::Effect, fields::Fields};
 
-/// Reports what the scenario needs and its world does not have.
+/// Reports a mistake if the scenario uses features that its world does not support.
 pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
     if scenario.world == World::Fast {
         let lacking = lacking_in_fast_world(scenario).join("; ");

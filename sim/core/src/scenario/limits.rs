@@ -1,4 +1,4 @@
-//! The limits of a node, which a scenario may lower so that little data reaches them.
+//! The limits of a node. A scenario may lower them, so that even a small workload reaches them.
 use detcd_core::limits::Limits;
 
 use crate::fields::Fields;

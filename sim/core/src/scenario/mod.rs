@@ -5,8 +5,8 @@
 //! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
 //!
 //! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
-//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm`
-//! generates a random scenario from a seed.
+//! reads the limits of a node, `built_in.rs` has the built-in scenarios, and `network.rs` reads the network settings.
+//! `swarm` generates a random scenario from a seed.
 //!
 //! This module may use `faults`, `fields`, `injected_bugs`, `monitor`, `programs` and `workload`.
 pub mod built_in;
@@ -269,7 +269,8 @@ impl Scenario {
         self
     }
 
-    /// The scenario to run with this seed. It is the file's own, or for a swarm one that is generated from the seed.
+    /// Returns the scenario to run with this seed. For a swarm, it is generated from the seed. Any other scenario is
+    /// returned unchanged.
     pub fn of_seed(self, seed: u64) -> Scenario {
         if !self.swarm {
             return self;

@@ -1,7 +1,7 @@
 //! The schedule: every fault of a run as a value, made from the scenario and the seed before the run begins.
 //!
 //! The random numbers of each fault come from a seed of its own, named after its entry in the scenario and its number
-//! in that entry. One fault or one entry fewer therefore changes nothing about the others.
+//! in that entry. Removing a fault or an entry therefore does not change the other faults.
 //!
 //! Invariants:
 //! - Faults are ordered by their start times, and then by their entries.
@@ -195,8 +195,8 @@ fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
     (1..=seed.draws().between(1, minority as u64)).map(plan).collect()
 }
 
-/// The intervals, in milliseconds, in each of which one fault starts. An interval of length zero stands for an exact
-/// start time.
+/// Returns one interval for each fault, in milliseconds. The fault starts within that interval. An interval of length
+/// zero stands for an exact start time.
 fn intervals(timing: &Timing) -> Vec<Span> {
     match timing {
         Timing::Every { every_ms, from_ms, until_ms } => {
@@ -244,7 +244,8 @@ impl PlannedFault {
     /// its random choices.
     pub(crate) fn to_toml(&self) -> String {
         let id = self.id.to_string();
-        // A literal string of TOML has no escapes.
+        // A TOML literal string has no escapes, so it cannot be used for an id with a single quote or a control
+        // character.
         let is_literal = !id.contains(|char: char| char == '\'' || char.is_control());
         let name = if is_literal { format!("'{id}'") } else { toml::Value::from(id).to_string() };
         let mut text = format!("{{ name = {name}, kind = '{}', on = '{}'", self.fault.kind(), self.on());

@@ -12,7 +12,7 @@ fn mistakes(text: &str) -> String {
     }
 }
 
-/// Lists each text with the error messages that it causes between `prefix` and `suffix`.
+/// Parses each text with `prefix` before it and `suffix` after it, and lists the texts with their error messages.
 fn report(prefix: &str, texts: &[&str], suffix: &str) -> String {
     let report = |text: &&str| format!("{text}\n{}\n\n", mistakes(&format!("{prefix}{text}{suffix}")));
     texts.iter().map(report).collect()

@@ -1,5 +1,5 @@
-//! The settings for what members do to their store by themselves: compact it, compare it with their peers', and keep it
-//! within a quota.
+//! The settings for the maintenance that members do automatically: compacting the store, comparing it with their peers'
+//! stores, and keeping it within a quota.
 use std::time::Duration;
 
 use detcd_core::limits::QUOTA_BYTES;

@@ -26,7 +26,7 @@ pub struct Accounts {
     /// Each token and its text, in the order of their logins.
     tokens: Vec<(Token, Text)>,
     passwords: BTreeMap<Text, Text>,
-    /// The roles and the keys of permissions that were granted.
+    /// The permissions that were granted, each as a role and a range of keys.
     pub(super) granted: Vec<(Text, Keys)>,
 }
 

@@ -121,7 +121,7 @@ impl tower::Service<Request<Body>> for Channel {
                 Ok(response) => return Ok(response.map(Body::new)),
                 Err(error) => error,
             };
-            // The request comes back if the connection ended before it was sent.
+            // The error contains the request only if the connection ended before the request was sent.
             let was_sent = error.take_message().is_none();
             let error = error.into_error();
             if was_sent { Err(error.into()) } else { Err(not_sent(error)) }

@@ -252,8 +252,8 @@ impl Client {
         self.again.push_back(Intent { request, token: None, user: Some(user), then });
     }
 
-    /// Handles a call that has returned. The client moves to another node if this one has not answered, or has failed
-    /// twice in a row.
+    /// Handles a call that has returned. The client moves to another node if its current node has not answered, or has
+    /// failed twice in a row.
     fn returned(&mut self, done: Done) {
         let Done { connection, intent, outcome } = done;
         self.common.known.lock().learn(&intent.request, &outcome);

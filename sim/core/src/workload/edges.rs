@@ -1,5 +1,5 @@
-//! Edge cases of data, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are
-//! equal or nearly so.
+//! Edge cases of data, for `workload.edges`. Bugs in comparisons of bytes or numbers usually show only when the
+//! operands are equal or nearly equal.
 use detcd_history::{Keys, NO_END, Text};
 use detcd_world::seed::Draw;
 

@@ -1,5 +1,5 @@
-//! Turns a gRPC call into a request to the JSON gateway, and its answer back. So clients and checkers need not know
-//! which of the two a call takes.
+//! Converts a gRPC call to a request to the JSON gateway, and converts the gateway's answer back to gRPC. Clients and
+//! checkers therefore need not know which protocol a call uses.
 use std::{fmt::Display, sync::LazyLock};
 
 use bytes::{BufMut, Bytes};

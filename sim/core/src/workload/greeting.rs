@@ -1,6 +1,5 @@
-//! Detects when the first bytes from a server, its greeting, have arrived. A member may close a connection that the
-//! kernel has accepted without ever reading it. Only a client that waits for the greeting knows that it has sent no
-//! call into such a connection.
+//! Detects when the first bytes from a server, its greeting, have arrived. The kernel may accept a connection that the
+//! member then closes unread. By waiting for the greeting, a client avoids sending a call on such a connection.
 use std::{
     io,
     pin::Pin,

@@ -73,7 +73,7 @@ impl End {
         self.0.lock().late_from.is_some_and(|from| from <= time)
     }
 
-    /// Sends each client back to the node at which it began. Faults may have driven them all to the same one.
+    /// Sends each client back to its initial node, because faults may have driven all clients to the same node.
     pub(crate) fn spread_clients(&self) {
         self.0.lock().spreads = true;
     }

@@ -1,5 +1,5 @@
 //! An operator, who changes the membership and the leader with the real gRPC client, as `etcdctl` does. If a member
-//! asks for it, the operator logs in as root.
+//! requires authentication, the operator logs in as root.
 use std::{
     sync::{
         Arc,
@@ -63,7 +63,7 @@ impl Operator {
         &*self.net
     }
 
-    /// Asks this node for a change. Returns the members after it; for a leader transfer the list is empty.
+    /// Asks this node for a change. Returns the members after the change; for a leader transfer the list is empty.
     pub async fn ask(&self, node: NodeNumber, what: OperatorRequest) -> Result<Vec<Peer>, OperatorError> {
         let change = self.count.fetch_add(1, Relaxed) + 1;
         self.recorder.record(Event::OperatorCall { change, node, what: what.clone() });

@@ -1,5 +1,5 @@
-//! The calls of a repro file. Clients make them instead of random ones, so that a repro file does not change when
-//! random calls do.
+//! The calls of a repro file. Clients make them instead of random ones, so that a repro file still makes the same calls
+//! after the generator of random calls has changed.
 use detcd_history::{Concurrency, Event, NodeNumber, OpId, Request, Stamped, Token};
 use serde::{Deserialize, Serialize};
 

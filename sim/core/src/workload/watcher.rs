@@ -116,7 +116,7 @@ pub fn draw_watched_keys(seed: Seed, options: &WorkloadOptions) -> Keys {
     let mut draw = seed.draws();
     if options.has_edges && draw.chance(60) {
         let keys = edges::span(&mut draw, options.keys, |number| options.key(number));
-        // A watch of an empty range is refused.
+        // The server refuses to watch an empty range, so watch only the start key in that case.
         return if keys.contains(&keys.start) { keys } else { Keys::one(keys.start) };
     }
     Keys { start: options.key(draw.below(options.keys)), end: (draw.below(3) != 0).then(keys_end) }
@@ -324,7 +324,8 @@ impl WatchClient {
         (1..=SMALL_ID_MAX).filter(|id| !is_taken(id) && !stream.compacted.contains(id)).collect()
     }
 
-    /// Whether the server answers requests for progress. It does not while any watch starts at a future revision.
+    /// Whether the server is expected to answer progress requests. It does not answer them while any watch on the
+    /// stream has a start revision in the future.
     fn expects_progress(&self, stream: &Stream) -> bool {
         self.watchers.iter().all(|watcher| watcher.next <= stream.revision + 1)
     }

@@ -1,4 +1,4 @@
-//! Injects the faults of the schedule, each as its [`Effect`] says.
+//! Injects the faults of the schedule into the fast world. Each fault's [`Effect`] defines what it does there.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{replica::Input, types::MemberId};

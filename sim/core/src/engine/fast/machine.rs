@@ -98,7 +98,8 @@ impl Machine {
         (1..=members.len() + scenario.cluster.spares).map(NodeNumber).map(machine).collect()
     }
 
-    /// Erases the disk, and gives the machine to a new member or to none. No process may be running on it.
+    /// Erases the disk, and assigns the machine to `member`, which may be the id that stands for no member. The machine
+    /// must have no running process.
     pub fn wipe(&mut self, member: MemberId) {
         (self.member, self.disk) = (member, BatchDisk::new(Recovered::default()));
         self.disk_bug.wipe();

@@ -3,8 +3,8 @@
 //! It runs the scenarios that say `world = "fast"`, with the plans, the history and the checkers of the full world.
 //! Each message between members has its own latency, so messages overtake each other. Some arrive twice.
 //!
-//! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` what its services
-//! do. `contract/` checks each step of a replica.
+//! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` does what a node's
+//! services do. `contract/` checks each step of a replica.
 mod api;
 mod clients;
 mod contract;
@@ -62,7 +62,7 @@ pub struct Setup {
     pub fault_stats: FaultStatsMap,
 }
 
-/// The failures of a run other than violations that checkers report.
+/// The ways in which a run has failed, not counting the violations that checkers report.
 #[derive(Default)]
 pub struct Troubles {
     pub exits: Vec<(NodeNumber, String)>,

@@ -63,7 +63,7 @@ impl World {
         self.operator.job = Some(Job { fault, target, steps, waits_until: None });
     }
 
-    /// Makes the next call, unless one is open.
+    /// Makes the operator's next call, unless the operator is still waiting for an answer.
     pub(super) fn operate(&mut self) {
         let Some(job) = &self.operator.job else { return };
         let Some(step) = job.steps.front().cloned() else {

@@ -24,7 +24,7 @@ pub struct Watcher {
     /// The process to which the watcher's stream is open.
     process: Option<Process>,
     state: State,
-    /// The events of a revision that is not complete.
+    /// The events received so far of a revision whose remaining events have not arrived yet.
     partial: Vec<WatchedEvent>,
 }
 

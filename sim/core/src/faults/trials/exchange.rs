@@ -1,4 +1,4 @@
-//! One request that no client library would send, and its answer as a text.
+//! Sends a single request, which may be one that no client library would send, and renders the answer as text.
 use std::{collections::BTreeMap, fmt, io::Write as _, time::Duration};
 
 use bytes::Bytes;
@@ -23,8 +23,8 @@ use crate::workload::Channel;
 const TRACE: u64 = 1 << 62;
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// A connection counts as left open by the member once it has been silent for the request timeout divided by this
-/// number.
+/// The request timeout is divided by this number to get a waiting time. If a connection stays silent for that long, the
+/// member is considered to have left it open.
 const QUIET_DIVISOR: u32 = 5;
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -203,8 +203,8 @@ pub fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
 }
 
-/// Whether this answer means that the member cannot serve at the moment. The checkers of the clients' calls decide when
-/// that is allowed.
+/// Whether this answer means that the member cannot serve at the moment. The checkers of the clients' calls decide
+/// whether a member may be unavailable.
 pub fn is_excuse(answer: &str) -> bool {
     const EXCUSES: [&str; 11] = [
         "etcdserver: no leader",

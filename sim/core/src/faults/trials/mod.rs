@@ -1,5 +1,5 @@
-//! Trials: faults that must not harm the cluster, and whose correct outcome follows from their input alone. Each
-//! records what it expects and what it got, and the checker `trials` compares the two.
+//! Trials: faults that must not harm the cluster, and whose correct outcome follows from their input alone. Each trial
+//! records the expected and the actual result, and the checker `trials` compares the two.
 //!
 //! | file | what it does |
 //! |---|---|

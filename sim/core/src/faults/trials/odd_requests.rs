@@ -1,5 +1,5 @@
-//! Clients and peers that send what no library would. A member must answer as `odd_requests.toml` says, and keep
-//! running.
+//! Imitates clients and peers that send malformed or unusual requests. A member must answer as `odd_requests.toml`
+//! specifies, and keep running.
 use std::sync::LazyLock;
 
 use detcd_world::addresses::{client_url, metrics_url, peer_url};

@@ -1,7 +1,7 @@
 //! The system calls of guests. A run can have many millions, so only the first ones and the refused ones are kept.
 //!
-//! Each call also leaves a fingerprint of two bytes. A second run that is given those of the first one notices the call
-//! at which it begins to differ, and keeps that call.
+//! A two-byte fingerprint is also stored for each call. When a run is repeated, the second run compares its
+//! fingerprints with the first run's, and keeps the first call that differs.
 use std::{
     fmt,
     hash::{Hash, Hasher},
@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 100_000;
 const FINGERPRINTS_MAX: usize = 32 << 20;
 const REFUSED_MAX: usize = 8;
 
-/// For each call of a run, a short hash of all calls up to that one.
+/// One fingerprint for each system call of a run. A fingerprint is a short hash of the call and all earlier calls.
 pub type Fingerprints = Arc<[u16]>;
 
 #[derive(Debug, Clone)]
@@ -35,8 +35,8 @@ impl fmt::Display for GuestCall {
     }
 }
 
-/// Whether two lines of traces show the same event. The arguments of a [`GuestCall`] do not count, because one that the
-/// call ignores may hold anything.
+/// Whether two trace lines show the same event. The arguments of a [`GuestCall`] are not compared, because an argument
+/// that the system call ignores may have any value.
 pub fn is_same_event(one: &str, other: &str) -> bool {
     fn around_arguments(line: &str) -> Option<(&str, &str)> {
         let (head, rest) = line.split_once('(')?;
@@ -50,7 +50,7 @@ pub struct GuestCalls {
     pub count: usize,
     /// The calls with which the run began.
     pub kept: Vec<GuestCall>,
-    /// The fingerprints of the run that this one should repeat.
+    /// If this run repeats an earlier run, the earlier run's fingerprints. Cleared at the first mismatch.
     pub expected: Option<Fingerprints>,
     hash: RollingHash,
     fingerprints: Vec<u16>,
@@ -64,7 +64,7 @@ impl GuestCalls {
     pub(super) fn add(&mut self, call: GuestCall) {
         if self.count < FINGERPRINTS_MAX {
             (call.at.0, &call.guest, &call.call).hash(&mut self.hash);
-            // A multiplication mixes its highest bits best.
+            // Use the top 16 bits, because they are the best mixed bits of a multiplicative hash.
             let fingerprint = (self.hash.finish() >> 48) as u16;
             self.fingerprints.push(fingerprint);
             if self.expected.take_if(|expected| expected.get(self.count) != Some(&fingerprint)).is_some() {
@@ -81,7 +81,8 @@ impl GuestCalls {
         self.fingerprints.as_slice().into()
     }
 
-    /// Describes the first call that differs in `again`, a run that has expected the fingerprints of this one.
+    /// Describes the first system call that differs between this run and its repetition `again`. The repetition must
+    /// have been given this run's fingerprints as `expected`.
     pub fn difference(&self, again: &GuestCalls) -> Option<String> {
         let (same, second) = match &again.unexpected {
             Some((same, call)) => (*same, call.to_string()),
@@ -98,7 +99,7 @@ impl GuestCalls {
 
     pub(super) fn refuse(&mut self, refused: GuestCall) {
         let SystemCall { name, arguments, result, .. } = &refused.call;
-        // An unknown call is refused whatever its arguments are.
+        // An unknown system call is refused regardless of its arguments, so it is listed only once.
         let is_unknown = *result == -i64::from(libc::ENOSYS);
         self.refused
             .retain(|GuestCall { call, .. }| call.name != *name || !(is_unknown || call.arguments == *arguments));
@@ -106,8 +107,8 @@ impl GuestCalls {
         self.refused.truncate(REFUSED_MAX);
     }
 
-    /// If calls were refused, explains why this failure of a program proves nothing. The first line stands on its own,
-    /// because a sweep shows no more.
+    /// If the simulator has refused any system calls, returns a message saying that they may have caused the program's
+    /// `failure`. The message's first line must make sense alone, because a sweep shows only that line.
     pub fn excuse(&self, failure: &str) -> Option<String> {
         let SystemCall { name, arguments, .. } = &self.refused.first()?.call;
         let calls: String = self.refused.iter().map(|call| format!("\n  {call}")).collect();
@@ -128,7 +129,8 @@ mod tests {
         GuestCall { at: Nanos(0), guest: "a".into(), call }
     }
 
-    /// Compares two runs that end with reads with these results, after `same` equal calls.
+    /// Compares two runs. Both begin with `same` identical calls, followed by `read` calls. The reads return the
+    /// results in `first` in one run, and those in `second` in the other.
     fn difference(same: usize, first: &[i32], second: &[i32]) -> Option<String> {
         let run = |results: &[i32], expected| {
             let mut calls = GuestCalls { expected, ..GuestCalls::default() };

@@ -57,7 +57,7 @@ pub struct Record {
     triggers: Triggers,
     /// The short names that log lines use.
     names: Names,
-    /// Whether the run is over. What the shutdown of the simulation causes is not part of the run.
+    /// Whether the run is over. Events caused by shutting down the simulation are not recorded.
     closed: bool,
     /// Whether the history is discarded. No checker runs then.
     without_history: bool,
@@ -125,7 +125,7 @@ impl Recorder {
         }
     }
 
-    /// Records that a system call of this guest fails only because the simulator lacks something.
+    /// Records that a system call of this guest fails only because the simulator does not support it.
     pub fn refused_call(&self, guest: &Text, call: &SystemCall) {
         let mut record = self.0.lock();
         let at = record.now();

@@ -42,7 +42,7 @@ impl RunHash {
         self.add_as(now, kind, number, what, &format_args!("{now} {kind} {number} {what:?}"));
     }
 
-    /// Like [`RunHash::add`], with this line for the trace.
+    /// Like [`RunHash::add`], but the caller supplies the line that is written to the trace.
     pub fn add_as<T: Hash + ?Sized>(&mut self, now: Nanos, kind: &str, number: u64, what: &T, line: &dyn Display) {
         self.events += 1;
         self.hash.write_u64(now.0);

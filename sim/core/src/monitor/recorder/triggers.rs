@@ -54,8 +54,8 @@ impl Triggers {
 }
 
 impl Waiter {
-    /// Records that a node has reported the event `point`. Returns the node's new count, or `None` if there is no count
-    /// for it.
+    /// Records that a node has reported the event `point`. Returns the node's new count, or `None` if the node has not
+    /// reported the trigger's `after` event yet.
     fn reached(&mut self, node: NodeNumber, point: Point) -> Option<u64> {
         let counts = u64::from(self.trigger.point == point);
         match self.counts.get_mut(&node) {

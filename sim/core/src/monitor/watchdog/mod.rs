@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use self::standstill::Standstill;
 use super::{memory, memory::MEMORY_BYTES_MAX};
 
-/// The only [`Abort::kind`] that is no violation, and leaves the run undecided.
+/// The only [`Abort::kind`] that does not count as a violation. It leaves the run undecided.
 pub const STALL: &str = "stall";
 /// The time between two checks of the simulation's thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -246,7 +246,8 @@ impl Shown {
         }
     }
 
-    /// Charges one interval without progress to the code that runs now. Returns the abort if that was too much.
+    /// Records that simulated time has not advanced for one check interval. The interval is attributed to the running
+    /// guest, or to the simulator if no guest is running. Returns an abort if a time limit has been reached.
     fn stands_still(&self, standstill: &mut Standstill) -> Option<Abort> {
         let Some(guest) = self.stepping_guest.lock().clone() else {
             return standstill.add_simulator(CHECK_INTERVAL, &self.current_node());

@@ -1,16 +1,18 @@
-//! Decides when a simulation whose time stands still is given up.
+//! Decides when to abort a simulation because simulated time has stopped advancing.
 //!
 //! A guest is judged by its CPU time, because a busy host must not make a correct program fail.
 use std::time::Duration;
 
 use super::{Abort, STALL};
 
-/// The real time of the simulator, or the CPU time of a guest, after which the run counts as hung.
+/// A run counts as hung if simulated time does not advance for this long. This is measured in real time while the
+/// simulator runs, and in CPU time while a guest runs.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The real time after which a guest that gets too little CPU time is given up.
+/// The real time after which the run is aborted if a guest makes no progress, but gets too little CPU time to count as
+/// hung.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What has been spent since simulated time last advanced.
+/// The real time and the CPU time that have been spent since simulated time last advanced.
 #[derive(Default)]
 pub struct Standstill {
     in_simulator: Duration,
@@ -21,7 +23,8 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// Adds real time in which no guest ran. `place` begins the text of the abort.
+    /// Adds real time in which no guest ran. Returns an abort if the run now counts as hung. `place` is the prefix of
+    /// the abort's message.
     pub fn add_simulator(&mut self, real: Duration, place: &str) -> Option<Abort> {
         self.in_simulator += real;
         (self.in_simulator >= HANG_TIMEOUT).then(|| Abort {
@@ -30,7 +33,8 @@ impl Standstill {
         })
     }
 
-    /// Adds real time in which this guest ran. `reading` is the CPU time of its processes, which drops when one ends.
+    /// Adds real time in which this guest ran, and returns an abort if a time limit has been reached. `reading` is the
+    /// total CPU time of the guest's processes. That total decreases when a process exits.
     pub fn add_guest(&mut self, real: Duration, guest: &str, reading: Duration) -> Option<Abort> {
         self.in_guest += real;
         self.guest_cpu += reading.saturating_sub(self.reading.replace(reading).unwrap_or(reading));
@@ -58,7 +62,8 @@ impl Standstill {
 mod tests {
     use super::*;
 
-    /// Returns after how many real seconds, and how, a guest is given up that gets this much CPU time a second.
+    /// Simulates a guest that makes no progress and gets `cpu_ms` of CPU time per second. Returns the number of real
+    /// seconds until the run is aborted, and the kind of the abort.
     fn end(cpu_ms: u64) -> Option<(u64, &'static str)> {
         let mut standstill = Standstill::default();
         (1..1_000).find_map(|second| {

@@ -1,5 +1,6 @@
-//! A machine that runs a guest. It starts the program again and again, as faults and the program's own exits require.
-//! "The process" here is the program's first process, with which all its others end.
+//! A machine that runs a guest. It restarts the program as needed after faults, and after the program exits by itself.
+//! "The process" here means the program's first process. When that process ends, all of the program's other processes
+//! end too.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
 mod processes;
@@ -85,7 +86,7 @@ struct Running {
     process: Process,
     control: Control,
     pauses: u32,
-    /// The number of faults that pause each single process, by its id.
+    /// For each process id, the number of faults that pause that process individually.
     process_pauses: BTreeMap<i32, u32>,
     /// Whether the process was sent SIGTERM. It may then die from that signal, or exit with any code.
     is_stopping: bool,
@@ -137,7 +138,7 @@ impl Guest {
         self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
     }
 
-    /// Returns the number of the guest's exits that show that the program works. An exit with an error that the
+    /// Returns how many of the guest's exits count as evidence that the program works. An exit with an error that the
     /// scenario tolerates does not count, because the program might do nothing but fail.
     pub(super) fn checked_exits(&self) -> u64 {
         self.0.state.lock().checked_exits
@@ -148,7 +149,7 @@ impl Guest {
         self.0.state.lock().holds += 1;
     }
 
-    /// Starts a process, unless something else still prevents that.
+    /// Undoes one [`Guest::hold`], and starts a process unless something else still prevents the start.
     pub fn release(&self) {
         self.0.state.lock().holds -= 1;
         self.start_unless_done();
@@ -347,7 +348,8 @@ impl Guest {
         }
     }
 
-    /// Ends the real processes at once, and for good. Also works while the simulation unwinds.
+    /// Kills the guest's real processes immediately, and prevents any restart. This also works while the simulation
+    /// unwinds from a panic.
     pub(super) fn abandon(&self) {
         let mut state = self.0.state.lock();
         state.is_done = true;

@@ -1,4 +1,4 @@
-//! The single processes of a guest, as targets of faults.
+//! Lets faults target individual processes of a guest.
 use detcd_guest::ProcessInfo;
 use regex_lite::Regex;
 
@@ -8,7 +8,8 @@ use crate::programs::capture::shorten;
 /// A handle to one process. It does nothing once that process has ended.
 pub struct GuestProcess {
     guest: Guest,
-    /// The start of the guest to which the process belongs, because a later start may use the same ids.
+    /// Identifies the start of the guest that this process belongs to. It is needed because process ids may be reused
+    /// after a restart.
     start: u64,
     info: ProcessInfo,
     /// Whether the whole program ends with this process.

@@ -28,7 +28,7 @@ pub struct Message {
 }
 
 impl InFlight {
-    /// Observes an event of this member. Returns the message that arrives with it.
+    /// Handles an event of this member. If the event is the receipt of a message in flight, returns that message.
     pub fn observe(&mut self, member: u64, what: &NodeEvent, at: Nanos, number: u64) -> Option<Message> {
         match what {
             // Messages that were sent on this stream and have not arrived are lost.
@@ -50,7 +50,7 @@ impl InFlight {
         None
     }
 
-    /// Drops the messages to this member, because its process has ended and its incoming streams with it.
+    /// Drops the messages to this member. Called when its process has ended, which closes its incoming streams.
     pub fn ended(&mut self, member: u64) {
         self.links.retain(|(_, to), _| *to != member);
     }

@@ -102,7 +102,7 @@ impl Moment {
         self.nodes.get(&number)
     }
 
-    /// Observes the next event. Returns the message that arrives with it.
+    /// Handles the next event. If the event is the receipt of a message in flight, returns that message.
     pub fn observe(&mut self, event: &Stamped) -> Option<Message> {
         (self.at, self.events) = (event.at, event.sequence + 1);
         match &event.event {
@@ -257,7 +257,8 @@ impl fmt::Display for Written {
     }
 }
 
-/// A line for each message of a link, and one for all heartbeats.
+/// Describes the messages in flight on one link, one per line. All heartbeats and heartbeat responses share a single
+/// line.
 fn describe_messages(((from, to), open): ((u64, u64), &VecDeque<Message>)) -> Vec<String> {
     let link = format!("{} to {}", Id(from), Id(to));
     let (heartbeats, others): (Vec<_>, Vec<_>) = open.iter().partition(|message| message.kind.starts_with("heartbeat"));

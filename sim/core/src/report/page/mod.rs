@@ -268,7 +268,7 @@ impl Timeline {
         self.faults.push(Fault { begin: at, end: 0, text: text.to_owned(), kind, nodes });
     }
 
-    /// Adds the rows that have changed. `known` has the rows as they were.
+    /// Records each row of a node's state that has changed or disappeared. `known` holds the previous text of each row.
     fn add_rows(
         &mut self,
         at: usize,

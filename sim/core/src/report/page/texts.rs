@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// The placeholder for a number in a template. A user's text may contain this character, so it is replaced with U+FFFD
-/// there first.
+/// The placeholder for a number in a template. If a text already contains this character, the character is replaced
+/// with U+FFFD before the template is made.
 const PLACE: char = '\u{1}';
 /// The most digits that a number may have. JavaScript represents integers of 15 digits exactly, and one digit is
 /// reserved for marking leading zeros.
@@ -15,10 +15,14 @@ const DIGITS_MAX: usize = 14;
 #[derive(Default, Serialize)]
 pub struct Texts {
     templates: Vec<String>,
-    /// The template of each text.
+    /// For each text, the index of its template in `templates`.
     of: Vec<usize>,
-    /// For each template and each of its numbers: the difference from the same number in the previous text with this
-    /// template. A number with leading zeros is stored as a negative number, with a 1 before its digits.
+    /// The numbers in the texts, delta-encoded. `numbers[t][p][i]` belongs to template `t`, its placeholder `p`, and
+    /// the `i`th text that uses the template. It is that text's number minus the number at the same placeholder in the
+    /// template's previous text, or minus 0 for the first text.
+    ///
+    /// To preserve leading zeros, a number that has them is converted before the difference is taken: a 1 is put before
+    /// its digits, and the result is negated. For example, `007` becomes -1007.
     numbers: Vec<Vec<Vec<i64>>>,
     #[serde(skip)]
     places: BTreeMap<String, usize>,

@@ -129,7 +129,7 @@ fn of_entry(history: &[Stamped], index: u64) -> Vec<&Stamped> {
 struct Story {
     index: u64,
     members: BTreeMap<NodeNumber, Member>,
-    /// The call of each request.
+    /// The number of the client call that each request belongs to.
     calls: BTreeMap<RequestId, u64>,
     /// The call that the entry belongs to. It is set when a member acknowledges the entry, and cleared when the client
     /// gets the answer.

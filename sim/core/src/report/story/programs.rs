@@ -80,7 +80,8 @@ fn failure(history: &[Stamped]) -> Option<(usize, &Text)> {
     })
 }
 
-/// The program that has failed. `None` if no single machine is to blame, because a check of all of them failed.
+/// Returns the program that has failed. Returns `None` if no single machine is to blame, as when the failed check
+/// covers all machines.
 pub fn failed_program(history: &[Stamped]) -> Option<&Text> {
     let (at, failed) = failure(history)?;
     let has_started = |stamped: &Stamped| matches!(&stamped.event, Event::Program { program, what: ProgramEvent::Started } if program == failed);

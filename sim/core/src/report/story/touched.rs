@@ -128,8 +128,8 @@ pub fn leases(history: &[Stamped], story: &BTreeSet<u64>, lease: Option<i64>, is
     calls.chain(revocations).collect()
 }
 
-/// The events, each with its lease, in which a leader revokes an expired lease or the first member applies a
-/// revocation.
+/// Finds the events that revoke leases, as pairs of a sequence number and a lease id. An event counts if a leader
+/// revokes an expired lease in it, or if it is the first time that any member applies a revocation.
 fn revocations(history: &[Stamped]) -> Vec<(u64, i64)> {
     let (mut calls, mut requests, mut found) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for Stamped { sequence, event, .. } in history {

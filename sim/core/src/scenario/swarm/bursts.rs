@@ -1,5 +1,6 @@
 //! Runs whose load comes in bursts, with a fault at a chosen moment of each burst. A steady, moderate load hides two
-//! kinds of bugs: those with a window so short that few calls fall into it, and stalls that the next call ends.
+//! kinds of bugs: races whose window is so short that few calls hit it, and stalls that go unnoticed because the next
+//! call unblocks the member.
 use detcd_world::seed::{Draw, Seed};
 
 use super::{
@@ -44,8 +45,8 @@ pub fn orderly(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// A run in which the last messages of a few calls are lost, and then no call comes for longer than members may take to
-/// agree. There are no leases, because their expiry would be further writes.
+/// A run in which the last messages of a few calls are lost. The clients then stay idle for longer than the members are
+/// allowed to take to converge. There are no leases, because their expiry would be further writes.
 pub fn quiet(seed: u64) -> String {
     let mut draw = Seed(seed).child("quiet", 0).draws();
     let election = Election(100);

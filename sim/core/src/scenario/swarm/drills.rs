@@ -1,5 +1,5 @@
-//! Runs that consist almost entirely of scripts. Beside a single idle member, scripts take little time, so a run can
-//! have many of them.
+//! Runs that consist almost entirely of scripts. The cluster is a single idle member, which is cheap to simulate, so a
+//! run can play many scripts.
 use detcd_world::seed::Seed;
 
 use super::fault_list;

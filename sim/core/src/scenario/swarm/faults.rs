@@ -152,7 +152,7 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
                 fault
             };
             let fault = if nodes < 3 { format!("{fault}, keep_quorum = false") } else { fault.to_owned() };
-            // A cluster of one or two nodes serves nothing during these faults, so they get at most half the run.
+            // These faults take a cluster of one or two nodes down, so they may last at most half the run.
             let most = most.min(longest);
             faults.push(timed(draw, &fault, on, most, if nodes < 3 { stopping * most } else { 0 }));
         }

@@ -17,7 +17,8 @@ impl Users {
         if is_quick || !draw.chance(25) {
             return Users::default();
         }
-        // Each change makes all JWTs outdated, so logins could crowd out all other calls.
+        // Each change to users or roles invalidates all JWTs. With JWTs these changes get a low weight, because logins
+        // could otherwise crowd out all other calls.
         let has_jwts = draw.chance(30);
         Users { count: draw.between(1, 3), has_jwts, weight: if has_jwts { 6 } else { draw.one_of(&[6, 20, 60]) } }
     }
@@ -74,11 +75,11 @@ impl Load {
             // There are enough clients that some of them are connected to healthy members, even if one member has a
             // fault until the end of the run.
             format!("clients = {}", if is_busy { 14 } else { draw.between(5, 10) }),
-            // With few members, a single watcher might try only spare machines.
+            // Small clusters get at least three watchers, because a single watcher might only ever try spare machines.
             format!("watchers = {}", draw.between(if nodes < 3 { 3 } else { 1 }, 4)),
             format!("watches = {}", draw.between(1, 4)),
             format!("keys = {keys}, edges = {has_edges}"),
-            // Short runs have more calls a second, so that all runs have some hundreds of them.
+            // Shorter runs get a higher rate, so that every run has several hundred calls.
             format!("ops_per_second = {}", calls * 1_000 / run_ms),
             // This rate applies late in the recovery phase, when most clusters have already recovered. Clusters of one
             // or two nodes keep the full rate, because they may have been down for a long time.

@@ -1,4 +1,4 @@
-//! Runs with any settings and any load.
+//! Generates mixed runs, in which the settings and the load are chosen at random.
 use detcd_world::seed::{Draw, Seed};
 
 use super::{

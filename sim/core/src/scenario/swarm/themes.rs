@@ -1,5 +1,5 @@
-//! Themes, which are faults that belong together. Some code matters only if two or three of them coincide, which random
-//! faults seldom do.
+//! A theme is a set of faults that are injected in the same run. Some code matters only if two or three particular
+//! faults coincide, and that seldom happens when faults are chosen independently.
 use detcd_world::seed::Draw;
 
 use super::{Election, scaled, settings::LOG_TAILS};

@@ -1,4 +1,5 @@
-//! Generates random requests about users and roles. More is granted than revoked, and access control is mostly enabled.
+//! Generates random requests about users and roles. Grants are more frequent than revocations, and access control is
+//! enabled most of the time.
 use detcd_history::{Auth, Keys, Permission, ROOT};
 use detcd_oracle::model::concurrency;
 

@@ -8,8 +8,8 @@ pub(super) const LOCK: &str = "job";
 pub(super) const ELECTION: &str = "boss";
 
 impl Drawing<'_> {
-    /// Generates a lock or election request. Any client may release a lock or a leadership that another one holds. Some
-    /// are released only when their lease ends.
+    /// Generates a lock or election request. Any client may release a lock or a leadership that another client holds.
+    /// Some locks and leaderships are released only when their lease ends.
     pub(super) fn concurrency(&mut self) -> Request {
         let Some(lease) = self.lease() else { return self.lease_request() };
         let is_lock = self.draw.chance(40);

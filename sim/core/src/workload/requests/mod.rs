@@ -1,7 +1,7 @@
 //! Generates the clients' random requests.
 //!
-//! Each request comes from a seed of its own. Everything else that it depends on is what clients have learned: the last
-//! revision and the last values that they have seen.
+//! Each request comes from a seed of its own. Apart from that seed, a request depends only on what the clients have
+//! learned: the last revision and the last values that they have seen.
 mod auth;
 mod concurrency;
 mod maintenance;
@@ -158,8 +158,8 @@ impl Drawing<'_> {
         value.into()
     }
 
-    /// Guesses the key's value, which is the last one that any client has seen, or none. It is often wrong, so that
-    /// many compares fail.
+    /// Guesses the key's current value. The guess is usually the last value that any client has seen, and sometimes
+    /// `None`. It is often wrong, so that many compares fail.
     fn guess(&mut self, key: &Text) -> Option<Text> {
         let known = self.known.values.get(key).cloned();
         if self.draw.below(8) == 0 { None } else { known }
@@ -224,7 +224,7 @@ impl Drawing<'_> {
         range
     }
 
-    /// A bound for the revisions of the keys in a range.
+    /// Picks a revision for a range request's filters on the create or mod revision.
     fn bound(&mut self) -> i64 {
         if self.is_at_edge(80)
             && let Some(version) = self.known.versions.get(&self.draw_key())
@@ -235,7 +235,7 @@ impl Drawing<'_> {
         self.draw.below(self.known.revision.max(1) as u64) as i64
     }
 
-    /// Keys that one branch of a transaction may write, in random order. It may write each of them once.
+    /// Keys that one branch of a transaction may write, in random order. The branch may write each key only once.
     fn keys_to_write(&mut self, only_reads: bool) -> Vec<Text> {
         let mut left: Vec<_> = (0..self.options.keys).map(|number| self.options.key(number)).collect();
         let mut keys = Vec::new();

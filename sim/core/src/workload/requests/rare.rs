@@ -52,7 +52,8 @@ impl Drawing<'_> {
         }
     }
 
-    /// A transaction that, together with its nested one, has as many compares as are allowed, or one more.
+    /// Generates a transaction with a nested transaction. Their total number of compares is either exactly the limit,
+    /// or one above it.
     fn longest_txn(&mut self) -> Request {
         let compare = Compare { field: Field::Version(1), ..self.compare() };
         let outer = self.draw.between(1, OPERATIONS_MAX as u64) as usize;

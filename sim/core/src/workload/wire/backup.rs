@@ -28,7 +28,8 @@ pub fn read(parts: &[SnapshotResponse]) -> Result<Body, Box<dyn Error>> {
     })
 }
 
-/// Joins the parts of a backup. Each part says how many bytes follow, and the last one is the checksum of the others.
+/// Joins and verifies the parts of a backup. Each data part states how many bytes remain after it. The last part is the
+/// SHA-256 of the data.
 fn join(parts: &[SnapshotResponse]) -> Result<Bytes, String> {
     let (checksum, parts) = parts.split_last().ok_or("the backup is empty")?;
     let size: usize = parts.iter().map(|part| part.blob.len()).sum();

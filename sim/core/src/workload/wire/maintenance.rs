@@ -12,8 +12,8 @@ use tower::ServiceExt;
 
 use super::{Wire, answer, backup, sorted, without_header};
 
-/// Texts with which a page says that the member cannot read. Such a page counts as a failed call, like any other read
-/// that fails.
+/// Texts with which an HTTP health endpoint reports that the member cannot serve reads. Such a response counts as a
+/// failed call, like any other read that fails.
 const CANNOT_READ: [&str; 3] = ["RAFT NO LEADER", "RANGE ERROR", "_read failed"];
 
 pub async fn send(wire: &Wire, request: Maintenance) -> Result<Answer, Status> {

@@ -27,7 +27,7 @@ fn require(holds: bool, breach: impl FnOnce() -> String) -> Kept {
     if holds { Ok(()) } else { Err(breach()) }
 }
 
-/// The contract of one process.
+/// Checks that the replica of one process keeps its contract with the driver.
 pub struct Contract {
     member: MemberId,
     has_had_input: bool,
@@ -45,7 +45,8 @@ impl Contract {
         }
     }
 
-    /// Steps the replica, and checks what it puts into `out`, which must be empty.
+    /// Passes `input` to the replica, and checks the outputs that the replica adds to `out`. `out` must be empty at
+    /// first.
     pub fn step(
         &mut self,
         replica: &mut dyn Step,

@@ -1,5 +1,5 @@
-//! Each request is answered once, in time, and truthfully. It is applied at most once, and never after a definite
-//! error.
+//! Checks that each request is answered exactly once, in time, and truthfully. Also checks that a request is applied at
+//! most once, and never after it has failed with a definite error.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::{

@@ -88,7 +88,7 @@ impl Storage {
     }
 
     /// Checks that a checkpoint of the state machine would be valid now. This must hold after every iteration, because
-    /// a driver may write the state machine to disk as its only snapshot after any of them.
+    /// a driver may write the state machine to disk as its only snapshot at the end of any iteration.
     pub fn allows_checkpoint(&self, machine: &StateMachine) -> Kept {
         require(self.received.is_empty(), || "neither installs nor drops a snapshot".into())?;
         require(state_of(machine) == self.state, || "is in another state than it has reported".into())?;

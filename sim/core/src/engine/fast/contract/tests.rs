@@ -1,4 +1,4 @@
-//! Shows that the contract check also catches the rules that no injected bug breaks.
+//! Tests that the contract check detects violations of the rules that no injected bug exercises.
 use detcd_core::{
     consensus::{Entry, Message},
     event::{NodeEvent, Role},

@@ -19,9 +19,9 @@ pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack
 pub struct EtcdCluster {
     pub members: Vec<EtcdMember>,
     pub keys: BTreeMap<String, String>,
-    /// Whether the cluster had more members, whose directories are lost.
+    /// Whether the directories of some of the cluster's members are missing.
     pub is_part: bool,
-    /// The contents of the files, by paths that begin with a member's name.
+    /// The contents of each file, keyed by its path. Each path begins with a member's name.
     #[serde(skip)]
     files: BTreeMap<PathBuf, Vec<u8>>,
 }

@@ -1,4 +1,4 @@
-//! An operator practises for the day on which the quorum is lost: a copy of one member's disk is started alone, with
+//! A drill for recovering from the permanent loss of the quorum: a copy of one member's disk is started alone, with
 //! `--force-new-cluster`.
 //!
 //! The first start has no faults, and the checker `copies` compares what it serves with the model. Each round then

@@ -35,13 +35,13 @@ pub struct Script {
     steps: Vec<Step>,
 }
 
-/// A requirement that a script has of the etcd cluster that it is played on.
+/// A condition that an etcd cluster must meet for a script to be played on it.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {
     ThreeVoters,
     WholeLogs,
-    /// The directories of all its members are there, and none of them is a learner.
+    /// The directories of all the cluster's members are available, and no member is a learner.
     OnlyVoters,
 }
 

@@ -1,5 +1,5 @@
-//! An operator practises the move from etcd: each round plays a script on the directories of a real cluster, or on
-//! backups.
+//! A drill for migrating from etcd. Each round plays a script on the data directories of a real etcd cluster, or on
+//! directories restored from backups.
 use std::path::Path;
 
 use detcd_history::{Body, NodeNumber};

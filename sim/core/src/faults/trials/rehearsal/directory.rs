@@ -62,7 +62,7 @@ pub struct Changes {
     snap: Option<Value>,
     /// Whether detcd has made the directory for a new cluster.
     bootstrapped: bool,
-    /// Whether the member waits for a step to start it.
+    /// Whether the member stays down until a step of the script starts it.
     pub starts_later: bool,
 }
 

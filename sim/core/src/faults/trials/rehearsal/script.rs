@@ -38,8 +38,8 @@ pub struct Script {
     /// The flags of all members.
     #[serde(default)]
     pub flags: Vec<Flag>,
-    /// Whether the members' directories record that all members once had the same data. A data check repairs a member
-    /// only if they do.
+    /// Whether the members' directories record that all members once had the same data. Without that record, a data
+    /// check does not repair a member.
     #[serde(default)]
     pub confirmed: bool,
     /// The files of the first member.
@@ -48,7 +48,7 @@ pub struct Script {
     /// The files of the other members.
     #[serde(default)]
     pub others: Vec<Changes>,
-    /// A part of the error with which the first member ends.
+    /// If the first member must refuse to start, a substring of the error with which it exits.
     pub refusal: Option<String>,
     /// The keys and values that the first member must serve, unless it refuses to start. The default is `a=1`.
     pub serves: Option<String>,

@@ -1,5 +1,5 @@
-//! Damages the files of a machine on which nothing runs. Unlike bit rot, it aims at the bytes that give a file its
-//! structure.
+//! Damages the files of a machine on which nothing runs. Unlike random bit rot, this damage targets the bytes that give
+//! a file its structure.
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Reads a member's files for the steps of a script, and makes the changes to them that are not random.
+//! Inspects and modifies a member's files for the steps of a script. Random damage is in `damage.rs`.
 use std::path::Path;
 
 use detcd_core::{
@@ -56,7 +56,7 @@ pub async fn count_starts(disk: &SimDisk, starts: u64) {
     }
 }
 
-/// Opens the directory's id file, as a start does.
+/// Opens the data directory's id file, as a member does when it starts.
 pub async fn identify(disk: &SimDisk, seed: u64, beginning: Beginning) -> DirectoryId {
     DirectoryId::open(disk.new_process(), Path::new("/data"), seed, beginning).await.expect("the disk has no fault")
 }
@@ -74,7 +74,8 @@ pub fn read_snap(member: &Member) -> Result<String, String> {
     Ok(format!("voters {:x?}, learners {:x?}, members {members:x?}", file.conf_state.voters, file.conf_state.learners))
 }
 
-/// Leaves the files of an interrupted snapshot install, and also a later snapshot of which the WAL has no record.
+/// Makes the member's files look as if the installation of a snapshot had been interrupted. Also adds a later snapshot
+/// that is not recorded in the WAL.
 pub async fn interrupt_install(member: &Member) {
     let (_, index) = newest_snap(member).expect("an earlier step has read it");
     let disk = member.machine.disk();

@@ -140,7 +140,7 @@ impl Member {
         assert!(has_ended, "a member on the stage does not end within {STOP_TIME_MAX:?} after it was asked to stop");
     }
 
-    /// Returns the event [`NodeEvent::Recovered`], or why there is none.
+    /// Waits for the event [`NodeEvent::Recovered`] and returns it. The error says why the member has not reported it.
     pub async fn wait_until_recovered(&self) -> Result<NodeEvent, String> {
         match self.machine.wait(PATIENCE, |progress| progress.recovered.is_some()).await {
             Progress { recovered: Some(recovered), .. } => Ok(recovered),

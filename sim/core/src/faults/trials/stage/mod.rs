@@ -1,5 +1,5 @@
 //! The stage: isolated machines on which the steps of one script are played. Rehearsals and drills differ only in the
-//! disks that they put on it. It uses the world, `../exchange.rs` and the workload's connections.
+//! disks that they give to these machines. This module uses the world, `../exchange.rs` and the workload's connections.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -88,7 +88,7 @@ impl<'a> Stage<'a> {
         self.names.insert(format!("${name}"), text);
     }
 
-    /// The positions of these members in `members`.
+    /// The positions in `members` of the members that `on` selects.
     pub fn select(&self, on: On) -> Vec<usize> {
         let all = self.members.len();
         // A member that joined during the script is not counted, so that the seed chooses the same voter before and

@@ -77,7 +77,8 @@ pub enum Action {
     Stop,
     Kill,
     PowerOff,
-    /// Starts and stops the member with a random power loss or disk error. The result says which it was.
+    /// Starts and stops the member with a random power loss or disk error. The step's result describes the fault that
+    /// was chosen.
     Disturb,
 
     /// Waits this long. Members that stop for a repair in that time are restarted.
