@@ -137,7 +137,7 @@ pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 /// ResourceExhausted before it is decoded.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with
-/// ResourceExhausted. It has room for hundreds of URLs.
+/// ResourceExhausted. The limit leaves room for hundreds of URLs.
 pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The largest request that members can send to each other, in bytes. A larger `--max-request-bytes` is capped at this.
 pub const CHOSEN_REQUEST_BYTES_MAX: usize = 64 << 20;
@@ -152,14 +152,16 @@ pub(crate) const REQUEST_TIMEOUT_MS: u64 = 5_000;
 /// The time after which a linearizable read sends its read index request to the leader again, in milliseconds (etcd's
 /// value).
 pub(crate) const READ_RETRY_MS: u64 = 500;
-/// The number of writes that may wait for consensus in one member. One more fails with "too many requests".
+/// The maximum number of writes that may wait for consensus in one member. Further writes fail with "too many
+/// requests".
 pub(crate) const PENDING_PROPOSALS_MAX: usize = 20_000;
-/// Bytes of the waiting writes that were not sent to a leader yet. One more write fails with "too many requests".
+/// The maximum total size of the waiting writes that have not been sent to a leader yet, in bytes. Further writes fail
+/// with "too many requests".
 pub(crate) const PENDING_PROPOSALS_BYTES_MAX: usize = 64 << 20;
-/// The number of linearizable reads that may wait in one member. One more fails with "too many requests".
+/// The maximum number of linearizable reads that may wait in one member. Further reads fail with "too many requests".
 pub const PENDING_READS_MAX: usize = 100_000;
-/// The number of requests that may wait in the driver's inbox. One more fails with "too many requests". Messages from
-/// peers wait there too, but their number is limited by the peer streams instead.
+/// The number of requests that may wait in the driver's inbox. Further requests fail with "too many requests". Messages
+/// from peers wait there too, but their number is limited by the peer streams instead.
 pub(crate) const INBOX_MAX: usize = 100_000;
 /// A range that reads at most this many records is served on the thread of its connection. A range that reads more is
 /// served on another thread.
@@ -179,18 +181,20 @@ pub const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// the client has read nothing for a whole interval, its connection is closed.
 pub const ANSWER_TIMEOUT_MS: u64 = 60_000;
 
-/// Bytes of data (etcd's default quota). At this size the member raises the alarm NOSPACE, and from then on the cluster
-/// rejects writes that add data, with "database space exceeded".
+/// The storage quota, in bytes (etcd's default). At this size the member raises the alarm NOSPACE, and from then on the
+/// cluster rejects writes that add data, with "database space exceeded".
 pub const QUOTA_BYTES: u64 = 2 << 30;
 /// The longest TTL of a lease, in seconds (etcd's value). A request for a longer one fails with "too large lease TTL".
 pub(crate) const LEASE_TTL_MAX: i64 = 9_000_000_000;
 /// The number of lease renewals from one stream that a member works on at the same time. Additional renewals wait.
 pub const LEASE_RENEWALS_AT_ONCE: usize = 100;
-/// The most expired leases whose revocation is being replicated at one time. Other expired leases wait for their turn.
+/// The maximum number of expired leases whose revocations are replicated at the same time. Other expired leases wait
+/// for their turn.
 pub(crate) const LEASE_REVOCATIONS_MAX: usize = 500;
 /// The time between two checkpoints of a lease, if lease checkpoints are on (etcd's value).
 pub const LEASE_CHECKPOINT_MS: u64 = 300_000;
-/// The most leases in one lease checkpoint (etcd's value). The others follow in the next one.
+/// The maximum number of leases in one lease checkpoint (etcd's value). The remaining leases go into the next
+/// checkpoint.
 pub(crate) const LEASE_CHECKPOINTS_MAX: usize = 1_000;
 
 // # Raft
@@ -199,13 +203,13 @@ pub(crate) const LEASE_CHECKPOINTS_MAX: usize = 1_000;
 pub const HEARTBEAT_MS: u64 = 100;
 /// The shortest election timeout, in milliseconds. A member that hears of no leader for this long starts an election.
 pub const ELECTION_MS: u64 = 1_000;
-/// Bytes of entries in one append message. Only a single entry may exceed it.
+/// The maximum total size of the entries in one append message, in bytes. A message with just one entry may be larger.
 pub const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// The number of read index requests that a new leader keeps until its first commit. Additional requests are dropped,
 /// and their senders retry.
 pub(crate) const PENDING_READ_INDEX_MAX: usize = 256;
-/// The number of append messages that one follower has not acknowledged yet. At this number the leader waits for an
-/// acknowledgement.
+/// The maximum number of unacknowledged append messages per follower. At this limit the leader waits for an
+/// acknowledgement before it sends more.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Bytes of entries that are proposed and not committed. Beyond this limit the leader defers further proposals.
 pub(crate) const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -219,8 +223,8 @@ pub const STEP_WORK_MAX: usize = 1_500;
 pub(crate) const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest time, in ticks, that the leader waits after one long write before it appends the next one.
 pub(crate) const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
-/// The number of transaction operations that a member with a sixth of a core applies in a millisecond. The leader uses
-/// this rate to leave its followers enough time for a long write.
+/// The speed of a slow member (one limited to a sixth of a CPU core), in transaction operations applied per
+/// millisecond. The leader uses this rate to leave its followers enough time for a long write.
 pub(crate) const SLOW_OPERATIONS_PER_MS: usize = 200;
 /// A write with more bytes than this counts as large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
@@ -228,7 +232,8 @@ pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// large write that does not fit waits for its turn, with the same timeout as a long write (see
 /// [`PARALLEL_WRITE_WORK_MAX`]).
 pub const LARGE_WRITES_BYTES_MAX: usize = 2 << 20;
-/// Bytes of memory of the long and large writes that wait in one member. One more fails with "too many requests".
+/// The memory limit for the long and large writes that wait for their turn in one member, in bytes. Further such writes
+/// fail with "too many requests".
 pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
 /// The most records in the answer to one transaction. If the answer would have more, a read-only transaction fails, and
 /// a transaction that writes gets an error which says that it was applied.
@@ -241,11 +246,11 @@ pub(crate) const WRITE_WORK: usize = 2;
 /// The number of bytes in an entry that count as one unit of work, the same as reading one record.
 pub(crate) const WORK_BYTES: usize = 512;
 /// The number of batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next
-/// step takes the rest. There are more than a few only after a restart with a long log.
+/// step takes the rest. More than a few readies are pending only after a restart with a long log.
 pub(crate) const READIES_MAX: usize = 8;
-/// The number of batches of proposals that a member defers: while it knows no leader, during a leader transfer, while a
-/// conf change is not applied, or while too many bytes are uncommitted. Beyond this limit the newest are dropped and
-/// their requests time out.
+/// The maximum number of deferred batches of proposals. A member defers proposals while it knows no leader, during a
+/// leader transfer, while a conf change is not applied, or while too many bytes are uncommitted. Beyond this limit the
+/// newest are dropped and their requests time out.
 pub(crate) const DEFERRED_PROPOSALS_MAX: usize = 1_000;
 /// Bytes of the entries in deferred proposals. Beyond this limit the newest proposals are dropped.
 pub(crate) const DEFERRED_PROPOSALS_BYTES_MAX: u64 = 64 << 20;
@@ -276,8 +281,9 @@ pub(crate) const LOG_TAIL_LEADER_FACTOR: u64 = 16;
 /// Bytes of committed entries that a starting member keeps in memory. Older entries are applied while the member is
 /// still reading its log.
 pub const RECOVERED_TAIL_BYTES: u64 = 2 << 20;
-/// Bytes of all entries in memory. Beyond this limit writes fail with "too many requests". A member gets that far if a
-/// command takes very long to apply, because all entries after it stay in memory.
+/// The maximum total size of the log entries in memory, in bytes. Beyond this limit writes fail with "too many
+/// requests". The limit can be reached if a command takes very long to apply, because all later entries stay in memory
+/// meanwhile.
 pub(crate) const LOG_BYTES_MAX: u64 = 1 << 30;
 /// Bytes in a segment of the WAL, after which the log continues in a new segment (etcd's value).
 pub const SEGMENT_BYTES: u64 = 64_000_000;
@@ -288,11 +294,12 @@ pub const SEGMENTS_KEPT: usize = 5;
 pub const SNAPSHOTS_KEPT: usize = 5;
 /// The largest record of the write-ahead log, in bytes. The reader reports a larger one as corruption.
 pub(crate) const RECORD_BYTES_MAX: usize = 128 << 20;
-/// Bytes of log since the last checkpoint after which the next one is due, provided that
-/// [`CHECKPOINT_SNAPSHOT_DIVISOR`] allows it too.
+/// The next checkpoint is due once this many bytes of log have been written since the last checkpoint, provided that
+/// the condition at [`CHECKPOINT_SNAPSHOT_DIVISOR`] is also met.
 pub const CHECKPOINT_BYTES: u64 = 256 << 20;
-/// A checkpoint is due only if the log since the last one is larger than the store divided by this number. So a busy
-/// node does not write snapshots all the time, and the log that a restart reads stays in proportion to the snapshot.
+/// A checkpoint is due only if the log written since the last checkpoint is larger than the store's size divided by
+/// this number. So a busy node does not write snapshots all the time, and the log that a restart reads stays in
+/// proportion to the snapshot.
 pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
 /// No checkpoint begins while more than this many committed entries wait to be applied. This makes a restarted member
 /// apply its log first, because a checkpoint made earlier would soon be obsolete.
@@ -312,7 +319,7 @@ pub const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The most learners in a cluster, by default. Adding one more fails with "too many learner members".
 pub const LEARNERS_MAX: usize = 1;
-/// The part of the leader's log that a learner must have, in percent, before it can be promoted (etcd's value).
+/// The percentage of the leader's log that a learner must have before it can be promoted (etcd's value).
 pub(crate) const PROMOTABLE_LOG_PERCENT: u64 = 90;
 /// The time that a conf change may wait for consensus, in milliseconds. After that the request fails with "request
 /// timed out".
@@ -356,16 +363,17 @@ pub const KEEP_ALIVE_INTERVAL_MS: u64 = 2 * 3_600_000;
 /// The time that a client has to answer a keep-alive ping, in milliseconds (etcd's default). After that the connection
 /// is closed.
 pub const KEEP_ALIVE_TIMEOUT_MS: u64 = 20_000;
-/// The time that a new connection has to send its preface, and a request its headers, in milliseconds. After that the
+/// The timeout for receiving a new connection's preface or a request's headers, in milliseconds. When it expires, the
 /// connection is closed.
 pub const REQUEST_HEAD_TIMEOUT_MS: u64 = 30_000;
 /// The HTTP/2 flow-control window of a connection, in bytes: how much request data it may receive before its calls
 /// consume the data. When the window is used up, the client waits. One call can use at most 1 MiB of it, so a few slow
 /// calls do not hold up the others. h2's limit on small frames also grows with this window.
 pub const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// The cost of bcrypt for new passwords (etcd's value). Each step doubles the time of a log-in.
+/// The cost of bcrypt for new passwords (etcd's value). Raising it by one doubles the time that a log-in takes.
 pub const BCRYPT_COST: u32 = 10;
-/// The time after which an unused simple token expires, and after which any JWT does, in milliseconds (etcd's value).
+/// The lifetime of an auth token, in milliseconds (etcd's value). It counts from the last use for a simple token, and
+/// from the time of issue for a JWT.
 pub const TOKEN_TTL_MS: u64 = 300_000;
 /// The most simple tokens that a member remembers. Beyond this limit it forgets the oldest token, whose client must log
 /// in again.
@@ -382,7 +390,8 @@ pub const LISTENER_OWN_CONNECTIONS: usize = 4;
 /// forwards. At the limit, a new connection waits until another is closed. Once half of the limit is in use, each new
 /// connection is closed after its first answer.
 pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;
-/// The time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
+/// The read timeout of a peer stream, in milliseconds (etcd's value). If no data arrives for this long, the stream is
+/// closed and reopened.
 pub(crate) const PEER_READ_TIMEOUT_MS: u64 = 5_000;
 /// The most peers that a member dials although its log does not list them as members yet. Additional unlisted peers are
 /// ignored. Such peers exist because a new member may send its first message before this member has the entry that
@@ -404,9 +413,8 @@ pub const PEER_READ_BUFFER_BYTES: usize = 64 << 10;
 /// Bytes of messages that wait for one peer. Beyond this limit messages are dropped and raft learns that the peer is
 /// unreachable.
 pub(crate) const PEER_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The time that the machine of a peer has to accept a connection, in milliseconds, in addition to an election timeout
-/// (etcd's value). After that the member dials again. The kernel alone would wait longer and longer between its
-/// attempts.
+/// The timeout for connecting to a peer is this many milliseconds plus one election timeout (etcd's value). When it
+/// expires, the member dials again instead of relying on the kernel, whose retries back off exponentially.
 pub(crate) const PEER_CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// The idle time after which the kernel sends a TCP keepalive probe, and the time between two probes, in seconds
 /// (etcd's value).
@@ -422,8 +430,8 @@ pub const TLS_HANDSHAKE_SLOT_MS: u64 = 1_000;
 
 // An append message must fit through a peer's stream, with room for its envelope.
 const _: () = assert!((APPEND_BYTES_MAX as usize + REQUEST_BYTES_MAX) * 2 < PEER_MESSAGE_BYTES_MAX);
-// A valid request must fit into one entry, and an entry into one record and one message, because entries are never
-// split.
+// A valid request must fit into one entry. An entry must fit into one WAL record and into one message, because entries
+// are never split.
 const _: () = assert!(CHOSEN_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES < ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + (1 << 10) < RECORD_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + APPEND_BYTES_MAX as usize + (1 << 10) < PEER_MESSAGE_BYTES_MAX);

@@ -34,7 +34,8 @@ number! {
     Revision(i64);
     /// The id of a lease, chosen by the client or by the server. 0 means "no lease"; negative ids are valid.
     LeaseId(i64);
-    /// The id of a request in the replicated command, or 0. It is partly random, so two are very unlikely to be equal.
+    /// The id that links a replicated command to its request, or 0 if there is none. Ids are partly random, so
+    /// collisions are very unlikely.
     RequestId(u64);
     /// Identifies a request that waits for an answer from the replica. It is unique during one run of a node.
     Ticket(u64);

@@ -13,7 +13,8 @@ pub struct Service {
     pub url: String,
 }
 
-/// The records of `_NAME-ssl-SUFFIX._tcp.DOMAIN`, and then those without `-ssl`, as in etcd's `srv.GetClient`.
+/// Looks up the SRV records of `_NAME-ssl-SUFFIX._tcp.DOMAIN`, as etcd's `srv.GetClient` does. If `allows_http` is set,
+/// the records of the same name without `-ssl` follow them in the result.
 pub async fn services(name: &str, suffix: &str, domain: &str, allows_http: bool) -> Result<Vec<Service>, String> {
     let dash = if suffix.is_empty() { "" } else { "-" };
     let mut services = Vec::new();

@@ -70,7 +70,7 @@ impl Error {
 
 /// Prints a line to standard error.
 pub fn warn(line: impl Display) {
-    // If that fails, there is no other place to report it.
+    // Ignore a failure to write, because there is nowhere else to report it.
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 

@@ -19,7 +19,7 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// A new file that only its owner can read, because it has the cluster's secrets.
+/// Creates a file that only its owner can read, because it will contain the cluster's secrets.
 pub fn create(path: &Path) -> Result<File> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     file.map_err(|error| Error::file("open", path, &error))
@@ -32,8 +32,8 @@ pub fn create_temporary(path: &Path) -> Result<File> {
     create(path)
 }
 
-/// A file that is being written. It is named `NAME.PID.part`, because two jobs may write the same name at once. It is
-/// removed when this is dropped, unless it was renamed.
+/// A file that is being written. It is named `NAME.PID.part`, because two jobs may write the same name at once.
+/// Dropping the `Part` removes the file, unless the file has been renamed.
 pub struct Part {
     /// The open file. It is locked, which tells other processes that it is in use and was not left by a killed process.
     pub file: File,
@@ -111,7 +111,7 @@ fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the name of a file or a directory durable.
+/// Syncs the parent directory of `path`, so that the directory entry for `path` is durable.
 pub fn sync_parent(path: &Path) -> Result<()> {
     let parent = parent_of(path);
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(|error| Error::file("sync", parent, &error))

@@ -1,4 +1,5 @@
-//! Writes and reads values as Go and the libraries of etcd's tools do, because scripts depend on these forms.
+//! Formats and parses values in the same way as Go and the libraries that etcd's tools use, because scripts depend on
+//! these formats.
 use std::{fmt::Write, num::IntErrorKind, time::Duration};
 
 use detcd_node::config::parse_integer;

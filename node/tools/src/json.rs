@@ -1,4 +1,5 @@
-//! The JSON of `--write-out=json`. Unlike the gateway's JSON, it has numbers without quotes, and enums as numbers.
+//! The JSON of `--write-out=json`. Unlike the gRPC gateway's JSON, it leaves numbers unquoted and writes enums as
+//! numbers.
 use std::sync::LazyLock;
 
 use base64::{Engine, engine::general_purpose::STANDARD};

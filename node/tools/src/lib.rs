@@ -1,4 +1,5 @@
-//! etcd's client `etcdctl` and its tool for files `etcdutl`, with the same commands, flags, output and exit codes.
+//! Implements etcd's client `etcdctl` and its offline tool `etcdutl`, with the same commands, flags, output and exit
+//! codes.
 //!
 //! The program acts as one of these tools if its executable has the tool's name, or if its first argument is `ctl` or
 //! `util`. This crate also implements `detcd gateway`.

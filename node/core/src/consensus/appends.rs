@@ -7,8 +7,8 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::log::entry_bytes;
 
-/// Merges each append into the previous append to the same member, if its entries continue where the previous ones end
-/// and all of them together have at most `bytes_max` bytes. The order of messages to one member stays the same.
+/// Merges each append into the previous append to the same member, where possible. Two appends are merged if their
+/// entries are contiguous and total at most `bytes_max` bytes. The order of messages to each member is preserved.
 pub fn merge(messages: Vec<Message>, bytes_max: u64) -> Vec<Message> {
     let mut merged: Vec<Message> = Vec::with_capacity(messages.len());
     for mut message in messages {

@@ -10,7 +10,8 @@ use crate::{
     types::{Index, PersistId, Term},
 };
 
-/// One thing for the caller to do. The caller starts effects in the order in which they come and waits for none.
+/// An action for the caller to carry out. The caller starts effects in order, without waiting for any of them to
+/// finish.
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Send this message to the member that [`Message::to`] names.
@@ -44,7 +45,7 @@ image!(Persist { id, hard_state, entries, snapshot, sync });
 pub struct SnapshotRecord {
     pub index: Index,
     pub term: Term,
-    /// The voters and learners at that index.
+    /// The voters and learners as of `index`.
     pub configuration: Configuration,
 }
 

@@ -93,7 +93,7 @@ impl Consensus {
 ///
 /// Candidates that split the vote started at the same time, and with equal timeouts they would split it again. Random
 /// timeouts can collide, because there are only `min_timeout` different ones. So all members shuffle the possible
-/// timeouts in the same way, and each takes the one at its rank among the voters.
+/// timeouts in the same way, and each member uses its rank among the voters as an index into the shuffled list.
 fn candidate_timeout(min_timeout: usize, term: u64, rank: usize) -> usize {
     let mut timeouts: Vec<_> = (min_timeout..2 * min_timeout).collect();
     timeouts.sort_by_key(|timeout| mix(mix(term) ^ *timeout as u64));

@@ -106,7 +106,7 @@ impl Log {
         self.entries.range(from as usize..to.max(from) as usize)
     }
 
-    /// Drops all entries. The log continues after a snapshot.
+    /// Drops all entries, so that the log continues right after the snapshot that `metadata` describes.
     pub fn restart_after(&mut self, metadata: &SnapshotMetadata) {
         (self.before, self.entries, self.bytes) = ((metadata.index, metadata.term), VecDeque::new(), 0);
         self.conf_state = metadata.get_conf_state().clone();

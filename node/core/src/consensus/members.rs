@@ -20,8 +20,7 @@ impl Consensus {
         Some(matched(member.0)? * 100 / own.max(1))
     }
 
-    /// The voter that is best suited to lead after this leader: one that answered recently and has the most complete
-    /// log.
+    /// Picks the best voter to transfer leadership to: one that has responded recently and has the most complete log.
     pub fn transfer_target(&self) -> Option<MemberId> {
         let raft = &self.raft;
         let voters = raft.prs().conf().voters();
@@ -40,7 +39,8 @@ impl Consensus {
         self.raft.tell(MessageType::MsgTransferLeader, to);
     }
 
-    /// Tells raft of a conf change that was applied. `None` stands for an invalid one, which changes nothing.
+    /// Passes an applied conf change on to raft-rs. `change` is `None` if the change was invalid, in which case the
+    /// configuration stays the same.
     pub fn apply_conf_change(&mut self, index: Index, change: Option<&ConfChange>) {
         if change == Some(&ConfChange::Remove(MemberId(self.raft.id))) {
             // This member is being removed. If it is a follower and learned from its leader that the removal is

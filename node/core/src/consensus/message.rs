@@ -44,12 +44,12 @@ impl Message {
         Index(self.0.commit)
     }
 
-    /// Whether this response rejects what was asked.
+    /// Whether this response is a rejection, for example of an append or a vote request.
     pub fn rejects(&self) -> bool {
         self.0.reject
     }
 
-    /// Index and term of the last entry that the snapshot covers. `None` if this is no snapshot message.
+    /// Index and term of the last entry that the snapshot covers. `None` if this is not a snapshot message.
     pub fn snapshot_position(&self) -> Option<(Index, Term)> {
         let metadata = self.0.get_snapshot().get_metadata();
         let is_snapshot = self.0.msg_type == MessageType::MsgSnapshot && metadata.index > 0;
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_keep_alive_from_etcd_is_recognized() {
-        // etcd 3.6 writes all fields, also those that are zero.
+        // etcd 3.6 encodes every field, even if its value is zero.
         let bytes = [8, 8, 0x10, 0, 0x18, 0, 0x20, 0, 0x28, 0, 0x30, 0, 0x40, 0, 0x50, 0, 0x58, 0, 0x68, 0];
         assert!(Message::decode(&bytes).unwrap().is_keep_alive());
     }

@@ -120,14 +120,14 @@ pub struct Consensus {
     tick_ms: u64,
     raft: Algorithm,
     timer: ElectionTimer,
-    /// Ticks since the start.
+    /// The number of ticks since this member started.
     ticks: u64,
 
     /// Messages that wait for the disk, oldest first.
     held: VecDeque<HeldReady>,
     /// Batches with `sync` that are not durable yet, oldest first.
     pending_syncs: VecDeque<PendingSync>,
-    /// Bytes of all entries that were written since the start.
+    /// The total size of the entries written since this member started, in bytes.
     written_bytes: u64,
     /// The part of `written_bytes` that is durable.
     durable_bytes: u64,
@@ -169,10 +169,11 @@ pub struct Consensus {
     /// The members that this leader heard from during the previous election timeout. They are saved here because
     /// raft-rs resets its own list of active members after each timeout.
     previously_active: BTreeSet<u64>,
-    /// The highest commit index that this member found on disk at its start, or reached as leader. The other members
-    /// may not know that these entries are committed.
+    /// The highest commit index that this member either read from disk at startup or reached as leader. The other
+    /// members may not know that these entries are committed.
     own_commit: Index,
-    /// The index of this member's own removal, until another member has shown that it knows the removal is committed.
+    /// The index of the entry that removed this member. Reset to `None` once another member has shown that it knows the
+    /// removal is committed.
     removal_unconfirmed: Option<Index>,
 }
 
@@ -282,7 +283,7 @@ impl Consensus {
         self.role() == Role::Leader && self.raft.commit_to_current_term()
     }
 
-    /// Whether this member is a voter, as far as it has applied the log.
+    /// Whether this member is a voter, according to the entries that it has applied so far.
     pub fn is_voter(&self) -> bool {
         self.raft.promotable()
     }
@@ -379,8 +380,8 @@ impl Consensus {
         self.update_soft_state();
     }
 
-    /// Sets the election timeout, and queues an event if the role, term or leader changed. Call it whenever they may
-    /// have.
+    /// Sets the election timeout, and queues an event if the role, term or leader changed. Call it after anything that
+    /// may have changed one of the three.
     fn update_soft_state(&mut self) {
         self.note_own_commit();
         self.timer.set_timeout(&mut self.raft);
@@ -409,15 +410,15 @@ impl Consensus {
                 return Ok(());
             }
             MessageType::MsgAppend if let Some(conflict) = self.committed_conflict(&message) => return Err(conflict),
-            // Drop appends while too much waits for the disk. The leader resends them, because heartbeats are answered
-            // even if the disk hangs.
+            // Drop appends while the backlog of disk writes is too large. The leader will resend them after a heartbeat
+            // response, which this member sends even if its disk hangs.
             MessageType::MsgAppend if !message.entries.is_empty() && !self.has_room_for_appends() => {
                 rare::reached(Rare::AppendDropped);
                 return Ok(());
             }
             // Snapshots arrive through `step_snapshot`. raft-rs must not see a message whose snapshot is missing.
             MessageType::MsgSnapshot => return Ok(()),
-            // `MsgTimeoutNow` starts an election. Ignore it in the cases in which `tick` starts none either.
+            // Like `tick`, start no election while a snapshot, or a sole voter's log, is still being written.
             MessageType::MsgTimeoutNow
                 if self.snapshot_batch.is_some() || (self.is_sole_voter() && !self.log_is_durable()) =>
             {
@@ -493,14 +494,14 @@ impl Consensus {
             .is_some_and(|progress| progress.state == ProgressState::Snapshot && commit.0 >= progress.pending_snapshot)
     }
 
-    /// Reports whether a snapshot reached this member. Until then raft-rs sends it no entries.
+    /// Tells raft-rs whether a snapshot reached the member `to`. raft-rs sends it no entries while it waits for this.
     pub fn report_snapshot(&mut self, to: MemberId, delivered: bool) {
         let report = eraftpb::Message { msg_type: MessageType::MsgSnapStatus, from: to.0, ..Default::default() };
         // An error is harmless, because only a leader needs the report.
         let _ = self.raft.step(eraftpb::Message { reject: !delivered, ..report });
     }
 
-    /// Reports that messages to this member were lost.
+    /// Tells raft-rs that messages to `member` were lost.
     pub(crate) fn report_unreachable(&mut self, member: MemberId) {
         self.raft.tell(MessageType::MsgUnreachable, member);
     }
@@ -563,7 +564,7 @@ impl Consensus {
     pub(crate) fn compact_log(&mut self, tail_bytes: u64, tail_bytes_max: u64) -> Option<Index> {
         let raft = &self.raft;
         let log = &raft.raft_log.store;
-        // Let the log grow by a quarter first, so that not every step compacts a few entries.
+        // Wait until the log exceeds the limit by a quarter, to avoid compacting a few entries in every step.
         if log.bytes() <= tail_bytes + tail_bytes / 4 {
             return None;
         }

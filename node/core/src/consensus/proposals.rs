@@ -81,13 +81,14 @@ impl Consensus {
         }
     }
 
-    /// The entries that a peer forwards in this proposal. The list is empty if the message is not valid.
+    /// Extracts the entries from a proposal that a peer has forwarded. Returns an empty list if the message is invalid.
     pub fn forwarded_entries(&self, Message(mut proposal): Message) -> Vec<Entry> {
         if self.accepts(&proposal) { proposal.take_entries().into_vec() } else { Vec::new() }
     }
 
     /// Appends entries to the log, forwards them to the leader, or defers them. Forwarded entries may get lost on the
-    /// way. Deferred entries get lost if there are too many, or if there is no leader for long.
+    /// way. Deferred entries are dropped if there are too many, or if there has been no leader for two election
+    /// timeouts.
     pub fn propose(&mut self, mut entries: Vec<Entry>) {
         self.retry_deferred();
         while !entries.is_empty() {

@@ -25,8 +25,8 @@ use crate::{
 const SEQUENCE_BYTES: usize = size_of::<u64>();
 
 impl Consensus {
-    /// Requests an index from which a read that begins now is linearizable. [`ReadyWork`](super::ReadyWork) brings the
-    /// index together with `id`, which must never have been used before. The request may get lost.
+    /// Requests a read index for a linearizable read that begins now. The index is later returned in
+    /// [`ReadyWork`](super::ReadyWork), together with `id`. Each call must use a new `id`. The request may get lost.
     pub fn read_index(&mut self, id: u64) {
         let context = id.to_be_bytes();
         let context = if self.role() == Role::Leader { self.add_sequence(&context) } else { context.to_vec() };
@@ -59,7 +59,8 @@ impl Consensus {
         }
     }
 
-    /// Answers the request, or starts a round of heartbeats that confirms this leader for it.
+    /// Answers a read index request at once if possible. Otherwise starts a round of heartbeats to confirm that this
+    /// member is still the leader.
     fn confirm_leadership(&mut self, mut message: eraftpb::Message) {
         let context = &mut message.entries[0].data; // A valid request has exactly one entry.
         *context = self.add_sequence(context).into();
@@ -93,7 +94,8 @@ impl Consensus {
     }
 }
 
-/// The id that this member passed to [`Consensus::read_index`], as leader or as follower.
+/// Extracts from a read index context the id that this member passed to [`Consensus::read_index`]. This works whether
+/// the member made the request as leader or as follower.
 pub(super) fn parse_id(context: &[u8]) -> Option<u64> {
     context.last_chunk().copied().map(u64::from_be_bytes)
 }

@@ -1,4 +1,5 @@
-//! Turns readies into effects in a safe order, and releases held messages once their batch is durable.
+//! Turns raft-rs's pending output (a "ready") into effects, in a safe order. Messages that depend on a batch of disk
+//! writes are held back until that batch is durable.
 use std::mem::take;
 
 use raft::eraftpb::{self, MessageType, SnapshotMetadata};
@@ -185,7 +186,8 @@ impl Consensus {
         (snapshots.into_iter().map(Message).collect(), messages)
     }
 
-    /// Writes what is new in a ready to disk and to the log in memory, from which raft-rs reads it.
+    /// Writes a ready's snapshot record, entries and hard state to disk. Also updates the in-memory log, which raft-rs
+    /// reads from.
     fn persist(&mut self, snapshot: Option<SnapshotMetadata>, mut entries: Vec<Entry>, effects: &mut Vec<Effect>) {
         let new = self.raft.hard_state();
         let log = self.raft.mut_store();

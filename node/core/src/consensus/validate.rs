@@ -30,7 +30,7 @@ impl Consensus {
         is_from_peer && has_valid_term(message, raft.term) && self.is_expected(message)
     }
 
-    /// Whether the message is possible in this member's current role and with its current log.
+    /// Whether a correct peer could have sent the message, given this member's current role and log.
     fn is_expected(&self, message: &Message) -> bool {
         let raft = &self.raft;
         match message.msg_type {

@@ -78,7 +78,8 @@ pub enum NodeEvent {
     },
     /// This batch and all batches before it are durable.
     Persisted { persist: PersistId },
-    /// The member sent a raft message. `commit` is the commit index in it. `rejects` is set in a response that rejects.
+    /// The member sent a raft message. `commit` is the commit index in it. `rejects` is true if the message is a
+    /// rejection.
     Sent { to: MemberId, kind: &'static str, term: Term, index: Index, commit: Index, rejects: bool },
     /// The member received a raft message. `rejects` is as in `Sent`.
     Received { from: MemberId, kind: &'static str, term: Term, index: Index, rejects: bool },

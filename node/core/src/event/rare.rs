@@ -21,21 +21,22 @@ rare! {
     StepLeavesWork,
     /// A command that takes long was applied on another thread.
     CommandAppliedAside,
-    /// An entry cannot be applied to the preview of a long command, so all later ones wait.
+    /// An entry could not be applied to the preview of a long command, so it and all later entries wait for the command
+    /// to finish.
     PreviewEndsEarly,
     /// A read needs data that the preview of a long command does not have.
     ReadWaitsForRecords,
     /// A long or large write had to wait until the member has answered the long or large writes that came before it.
     LongWriteWaits,
-    /// A proposal waits, because there is no leader or the leader accepts none now.
+    /// A proposal was deferred, because there is no leader or the leader cannot accept proposals at the moment.
     ProposalDeferred,
-    /// A deferred proposal was dropped, because there were too many or no leader for long.
+    /// A deferred proposal was dropped, because too many proposals were waiting or it had waited too long.
     ProposalDropped,
-    /// A follower dropped an append, because too much waits for its disk.
+    /// A follower dropped an append, because its backlog of disk writes was too large.
     AppendDropped,
     /// A read index request waits for the leader's first commit.
     ReadIndexKept,
-    /// A round of reads began again, because there was no answer.
+    /// A read index request was retried, because it was not answered in time.
     ReadRoundRepeated,
     /// A batch of disk writes was split in two, so that the log on disk never holds two uncommitted conf changes.
     ConfChangesSplit,
@@ -43,7 +44,7 @@ rare! {
     SnapshotWithheld,
     /// A received snapshot was not needed any more.
     SnapshotObsolete,
-    /// A leader first transfers its leadership, because it is to be removed.
+    /// A leader that was asked to remove itself tried to transfer its leadership first.
     TransferBeforeRemoval,
     /// A watch fell behind, because too many undelivered bytes are queued on its stream.
     WatchFellBehind,
@@ -59,7 +60,7 @@ rare! {
     CheckpointPostponed,
     /// A range was read on another thread instead of on the event loop.
     RangeReadAside,
-    /// A read index request was dropped, because too many wait for the leader's first commit.
+    /// A read index request was dropped, because too many requests were already waiting for the leader's first commit.
     ReadIndexDropped,
     /// A message from a peer was dropped, because the message or one of its entries is too large or is of a kind that
     /// etcd never writes.
@@ -70,7 +71,7 @@ rare! {
     PeerStreamStuck,
     /// A peer's request about a lease was refused, because too many requests wait.
     PeerRequestRefused,
-    /// A peer that is not a member according to the log was not dialled, because there are too many such peers already.
+    /// A peer was not dialled, because the log does not list it as a member and the limit on such peers was reached.
     RemoteIgnored,
 }
 

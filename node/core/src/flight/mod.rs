@@ -3,7 +3,7 @@
 //! A [`Tape`] keeps the inputs in bounded memory, and a [`Player`] replays them on a replica. A recording is:
 //!
 //! ```text
-//! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Reach | Item ... | CRC-32C of all before: u32 LE |
+//! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Frontier | Item ... | CRC-32C of all before: u32 LE |
 //! ```
 //!
 //! Every later version begins its recordings with the same line. The parts after it are [images](crate::image).
@@ -27,8 +27,8 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// The format of the recordings that this version writes. This version also reads formats 1 to 3. Each lacks the fields
-/// that are marked as added in a later format, and format 1 also has no `Reach` and no previews.
+/// The format of the recordings that this version writes. This version also reads formats 1 to 3. An older format lacks
+/// the fields that are marked as added later. Format 1 also has no `Frontier` and no previews.
 pub const FORMAT: u64 = 4;
 const FIRST_WORDS: &str = "detcd recording";
 
@@ -36,7 +36,7 @@ const FIRST_WORDS: &str = "detcd recording";
 pub struct Header {
     /// The reason why the recording was written.
     pub cause: Cause,
-    /// Whether values were left out.
+    /// Whether the values of keys are masked in this recording.
     pub is_masked: bool,
     /// The number of inputs that the process handled before the first one in the recording.
     pub inputs_before: u64,
@@ -60,14 +60,14 @@ pub enum Cause {
 
 image!(enum Cause { 0 => Request, 1 => Failure(error), 2 => Panic { message, is_in_step } });
 
-/// A summary of a replica's state, used to check that a replay is in the same state as the member was.
+/// A summary of a replica's state, used to check that a replay has not diverged from the recorded run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mark {
     pub term: Term,
     pub committed: Index,
     pub applied: Index,
     pub revision: Revision,
-    /// The digest of the state machine, or 0 if values were left out.
+    /// The digest of the state machine, or 0 if the recording masks the values of keys.
     pub digest: Digest,
 }
 
@@ -117,7 +117,7 @@ mod kind {
     pub(crate) const PREVIEWED: u64 = 17;
 }
 
-/// Saves the tag of a kind, and then the fields.
+/// Saves a tag from the module `kind`, followed by the given fields.
 macro_rules! save {
     ($out:ident, $kind:ident $(, $field:expr)*) => {{
         $out.number(kind::$kind);

@@ -41,7 +41,7 @@ pub struct Player<'a> {
 pub struct Played {
     /// The input's number, counted from 1 since the process started.
     pub number: u64,
-    /// See [`Header::origin`].
+    /// The time of the input, relative to [`Header::origin`].
     pub time: Duration,
     pub input: Input,
 }
@@ -118,7 +118,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Steps the replica, and checks that it is then in the state in which the member was.
+    /// Steps the replica, and checks that its new state matches the recorded one.
     ///
     /// # Panics
     /// Panics if the replica panics.
@@ -132,7 +132,7 @@ impl<'a> Player<'a> {
         }
         match self.next_item()? {
             Some(Item::Mark(mark)) => self.mark = mark,
-            // The recording may have been written during this step.
+            // There is no state to compare with: the recording may have been written before this step finished.
             None => return Ok(()),
             ahead => self.ahead = ahead,
         }

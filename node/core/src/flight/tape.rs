@@ -1,4 +1,4 @@
-//! Keeps the last inputs of a replica.
+//! The tape: a bounded in-memory buffer of a replica's most recent inputs.
 //!
 //! The tape has two segments. Each holds a clone of the replica and the inputs that followed. When the newer segment
 //! reaches half of the tape's size limit or time limit, the older one is dropped. A clone shares its records with the

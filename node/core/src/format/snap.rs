@@ -134,7 +134,7 @@ mod tests {
         for bit in 0..file.len() * 8 {
             let mut bad = file.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            // Protobuf ignores the bits of a checksum beyond the 32nd.
+            // A flipped bit may be harmless, because protobuf decoding truncates the checksum to 32 bits.
             assert!(Snapshot::decode(&bad).ok().is_none_or(|read| read == snapshot()), "bit {bit}");
         }
     }

@@ -249,8 +249,8 @@ impl<'a> Reader<'a> {
         };
         let field = u64::from_le_bytes(*length);
         if field == 0 {
-            // A valid record after a length of 0 is damage, unless the length ends its sector: a torn write may have
-            // lost that sector and kept the next one.
+            // A zero length followed by a valid record is corruption, unless the length field is the last thing in its
+            // sector. In that case a torn write may have lost this sector but kept the next one.
             let ends_sector = (self.offset + LENGTH_BYTES).is_multiple_of(SECTOR_BYTES);
             return match self.begins_with_valid_record(&rest[LENGTH_BYTES..]) && !ends_sector {
                 true => Err(self.damage(LENGTH_BYTES, "a valid record follows a length of 0".into())),

@@ -13,7 +13,8 @@ use crate::proto::{etcdserverpb as pb, wire};
 /// member applies a command that is nested so deeply.
 const DEPTH_MAX: usize = 100;
 
-/// The secret key that masks values. Without it, a guess of a value cannot be confirmed.
+/// The secret key that is used to mask values. Without the key, a reader of the image cannot check whether a guessed
+/// value is correct.
 #[derive(Clone)]
 pub struct Mask(pub [u8; 32]);
 

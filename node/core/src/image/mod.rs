@@ -20,7 +20,7 @@ use prost::encoding::decode_varint;
 
 pub use self::mask::Mask;
 
-/// Bytes that a [`Writer`] collects before it passes them on.
+/// The number of bytes that a [`Writer`] buffers before it flushes them to its sink.
 const SPILL_BYTES: usize = 1 << 20;
 /// The deepest nesting of boxes that an image may have. The trees of a replica are balanced, so they are never deeper.
 const DEPTH_MAX: usize = 100;

@@ -113,7 +113,7 @@ impl Deadlines {
         self.leading = None;
     }
 
-    /// Whether leases that existed when this member began to lead still have no deadline.
+    /// Whether any lease inherited from an earlier leader still needs a deadline.
     pub fn has_leases_without_deadline(&self) -> bool {
         self.leading.as_ref().is_some_and(|leading| leading.next.is_some())
     }
@@ -390,7 +390,7 @@ mod tests {
         wait(&mut leader, CHECKPOINT - TICK);
         assert_eq!(take(&mut leader), []);
         wait(&mut leader, TICK);
-        // The leases have a second and a half more than their TTL, because the leader is new.
+        // Each lease has 1.5 seconds on top of its TTL, because a new leader extends the leases that it inherits.
         assert_eq!(take(&mut leader), [(1, 92)], "the others end before the next checkpoint, or come in the next call");
         assert_eq!(take(&mut leader), [(4, 192)]);
         assert_eq!(take(&mut leader), []);

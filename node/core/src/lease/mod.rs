@@ -115,7 +115,7 @@ impl Leases {
         self.by_id.insert(id, Lease { ttl, remaining, keys: OrdSet::new() });
     }
 
-    /// Notes how many seconds a lease has left, if it exists.
+    /// Records how many seconds a lease has left. Does nothing if the lease does not exist.
     pub(crate) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.by_id.get_mut(&id) {
             lease.remaining = remaining;
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn exactly_the_given_keys_are_detached() {
-        // The keys a and c name the lease, but are not attached.
+        // The keys a and c are never attached to the lease, so detaching them must have no effect.
         for (leaving, staying) in [("d", "bef"), ("abcd", "ef"), ("bdef", ""), ("ac", "bdef"), ("cdef", "b")] {
             let mut leases = Leases::default();
             leases.grant(LeaseId(1), 1, None).unwrap();

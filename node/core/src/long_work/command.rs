@@ -23,7 +23,7 @@ use crate::{
     types::{Index, LeaseId, RequestId, Term},
 };
 
-/// Committed commands, the first of which takes long, and the state machine to apply them to.
+/// A batch of committed commands that starts with a long-running one, and the state machine to apply the batch to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LongCommand {
     state_machine: Snapshot,
@@ -82,7 +82,8 @@ impl Content {
         }
     }
 
-    /// See [`StateMachine::work`]. `None` if every member rejects the command.
+    /// Estimates the work of applying the command; see [`StateMachine::work`]. Returns `None` if the command is
+    /// invalid, so that every member rejects it.
     pub fn work(&self, state: &StateMachine, serving: bool) -> Option<usize> {
         match self {
             Content::Decoded(logged) => logged.command.as_ref().ok().map(|command| state.work(command, serving)),
@@ -129,8 +130,9 @@ impl AppliedLongCommand {
 }
 
 impl LongCommand {
-    /// Gathers `first` and the commands that follow it. `after` returns the committed command after an index. Gathering
-    /// stops at a compaction, which the replica applies itself because it needs the state right after it.
+    /// Builds a batch from `first` and the commands that follow it, up to the work limit of one step. `after` returns
+    /// the committed command after an index. The batch ends before a compaction: the replica applies compactions
+    /// itself, because it needs the state immediately after each one.
     pub(crate) fn gather(
         state: &StateMachine,
         first: CommittedCommand,

@@ -23,7 +23,7 @@ pub(super) fn of_bytes(bytes: usize) -> usize {
 
 impl Command {
     /// Estimates the work from the command alone, which saves the caller from fetching a state machine. Returns `None`
-    /// if it depends on the stored data whether the work exceeds `limit`; then use [`StateMachine::work`].
+    /// if the stored data is needed to tell whether the work exceeds `limit`. In that case, use [`StateMachine::work`].
     pub fn work_without_state(&self, limit: usize) -> Option<usize> {
         let work = of_operations(self.operations());
         (work > limit || !self.depends_on_data()).then_some(work)
@@ -95,7 +95,7 @@ impl StateMachine {
             Command::Delete(delete) => self.delete_work(delete),
             Command::Txn(txn) => match txn.operations() {
                 ..=STEP_WORK_MAX => self.compare_work(txn) + self.branch_work(txn, read_max),
-                // With this many operations, a search for each would itself take too long.
+                // Use a rough upper bound, because a search for each of so many operations would itself take too long.
                 operations if command.depends_on_data() => of_operations(operations) + self.work_of_all_keys(),
                 operations => of_operations(operations),
             },
@@ -124,8 +124,8 @@ impl StateMachine {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
 
-    /// The work of the compares over ranges. Together they read each key once. They read no more of each value than the
-    /// length of the longest value that they compare with.
+    /// Estimates the work of the transaction's range compares. They are evaluated together, so each key is read only
+    /// once. Of each stored value, only a prefix as long as the longest operand is read.
     fn compare_work(&self, txn: &Txn) -> usize {
         let compares = txn.range_compares();
         let operand_bytes = compares.iter().map(|compare| match &compare.target {

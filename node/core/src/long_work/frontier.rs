@@ -23,8 +23,9 @@ impl Frontier {
         Frontier { index: state.applied(), revision: state.store.revision(), bytes }
     }
 
-    /// Gives a new watch that names no start revision the revision after the frontier as its start. Otherwise the watch
-    /// would get events for changes that clients have already seen in a preview, once the state machine applies them.
+    /// If the request creates a watch without a start revision, makes the watch start right after the frontier.
+    /// Otherwise the watch would get events for changes that clients have already seen in a preview, once the state
+    /// machine applies them.
     pub fn adjust_request(self, request: &mut Request) {
         if let Request::Create(create) = request
             && create.start == Revision(0)

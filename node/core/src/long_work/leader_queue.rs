@@ -58,7 +58,9 @@ impl LeaderQueue {
         !self.waiting.is_empty() && self.in_flight.is_none() && now >= self.pause_until && consensus.can_propose()
     }
 
-    /// Appends the next write if it is due. A member that no longer leads forwards all of them.
+    /// Drops the queued writes whose deadline has passed. Then, on a leader, appends the next queued write to the log
+    /// if its turn has come, and starts a pause that gives slow members time to apply it. If this member is no longer
+    /// the leader, it instead hands every queued write to consensus, to be forwarded to the new leader.
     pub fn release(&mut self, consensus: &mut Consensus, now: u64, tick_ms: u64) {
         while self.waiting.pop_front_if(|(_, deadline)| *deadline <= now).is_some() {
             rare::reached(Rare::ProposalDropped);

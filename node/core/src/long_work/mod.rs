@@ -1,5 +1,5 @@
-//! Keeps a command that takes long from stalling the others. `docs/internals/large-requests.md` says what clients see
-//! of this.
+//! Prevents a long-running command from stalling other requests. `docs/internals/large-requests.md` says what clients
+//! see of this.
 //!
 //! | file | job |
 //! |---|---|

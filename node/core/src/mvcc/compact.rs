@@ -9,7 +9,7 @@ use crate::{error::RequestError, image, limits::WORK_BYTES, types::Revision};
 const HASHED_FIRST: &[u8] = b"key";
 
 /// etcd's HashKV: the CRC-32C over the rows of the history. Two members with the same data have the same hash, provided
-/// that both revisions below are equal too.
+/// that their `compacted` and `revision` fields are equal too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryHash {
     pub hash: u32,

@@ -12,7 +12,8 @@ struct Ranked {
 
 pub const HEAD_BYTES: usize = size_of::<u64>();
 
-/// The first eight bytes as a number, padded with zeros. Numbers that differ are ordered as their bytes are.
+/// Returns the first eight bytes as a big-endian number, padded with zeros. If two such numbers differ, they compare in
+/// the same order as the byte strings.
 #[inline]
 pub fn head_of(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {

@@ -127,7 +127,8 @@ impl Linker {
             return Ok(());
         }
         let end = depth + CHUNK_BYTES;
-        // A chunk does not tell whether a key ends in it or continues with zeros. The length of the key does.
+        // Chunks are padded with zeros, so the length is needed to tell a key that ends within the chunk from one that
+        // continues with zero bytes.
         entries.sort_by_key(|entry| (entry.chunk, entry.length.min(end as u32)));
         for run in
             entries.chunk_by_mut(|a, b| a.chunk == b.chunk && a.length.min(end as u32) == b.length.min(end as u32))
@@ -232,7 +233,8 @@ fn check_row(position: Position, tombstone: bool, row: &RowValue<'_>) -> Result<
     }
 }
 
-/// The bytes of the key from `depth` on, padded with zeros, as numbers that compare as the bytes do.
+/// Returns one chunk of the key, starting at byte `depth` and padded with zeros. It is encoded as numbers that sort in
+/// the same order as the bytes.
 fn chunk(key: &[u8], depth: usize) -> [u64; 2] {
     let rest = &key[depth.min(key.len())..];
     let mut chunk = [0; CHUNK_BYTES];

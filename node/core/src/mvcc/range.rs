@@ -51,7 +51,7 @@ impl KeyRange {
         }
     }
 
-    /// The size of its start and end.
+    /// The combined size of the range's start and end keys, in bytes.
     pub fn bytes(&self) -> usize {
         self.start.len() + if let RangeEnd::Before(end) = &self.end { end.len() } else { 0 }
     }
@@ -163,9 +163,9 @@ impl Store {
         records(range, || self.keys.get(&range.start), several)
     }
 
-    /// The version of the key that was current at `revision`. There are two ways to it. Following the `previous` links
-    /// is slow if the key has changed often since then. Searching the log after `revision` for the key's next change is
-    /// slow if the key changes rarely. The loop alternates between both and stops as soon as one succeeds.
+    /// The version of the key that was current at `revision`. There are two ways to find it. Following the `previous`
+    /// links is slow if the key has changed often since then. Searching the log after `revision` for the key's next
+    /// change is slow if the key changes rarely. The loop alternates between both and stops as soon as one succeeds.
     fn version_at<'a>(&'a self, newest: &'a Record, revision: Revision) -> Option<&'a Record> {
         if newest.modified() <= revision {
             return Some(newest);

@@ -124,7 +124,7 @@ impl Record {
         self.fields().value
     }
 
-    /// The value without a copy. It keeps the record in memory.
+    /// Returns the value without copying it. The returned `Bytes` keep the whole record alive.
     pub fn value_bytes(&self) -> Bytes {
         struct Value(Record);
         impl AsRef<[u8]> for Value {
@@ -171,7 +171,7 @@ impl Record {
         self.place().key_bytes == 0
     }
 
-    /// The approximate size of the record in etcd's backend, in bytes. A quota counts it.
+    /// The approximate size of the record in etcd's backend, in bytes. This size counts toward the storage quota.
     pub(super) fn stored_bytes(&self) -> u64 {
         let Fields { key, value, .. } = self.fields();
         (key.len() + value.len() + 64) as u64
@@ -214,7 +214,7 @@ fn take_varint(bytes: &mut &[u8]) -> u64 {
     }
 }
 
-/// An allocation with a head and these parts, one after another. Each byte is copied once.
+/// Allocates a record that consists of `head` followed by the concatenated `parts`. Each byte is copied only once.
 fn allocate(head: Head, parts: [&[u8]; 3]) -> ThinArc<Head, u8> {
     let size = parts.iter().map(|part| part.len()).sum();
     let mut new = UniqueArc::from_header_and_uninit_slice(HeaderWithLength::new(head, size), size);

@@ -83,7 +83,7 @@ impl Writer<'_> {
         self.delete_chosen(range, |_| true)
     }
 
-    /// Like [`Writer::delete`], but only for the keys that `chooses` accepts. It sees the records in key order.
+    /// Like [`Writer::delete`], but only for the keys that `chooses` accepts. `chooses` is called in key order.
     pub fn delete_chosen(&mut self, range: &KeyRange, mut chooses: impl FnMut(&Record) -> bool) -> usize {
         let first = self.changes.len();
         let mut bytes = 0;

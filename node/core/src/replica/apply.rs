@@ -23,8 +23,8 @@ use crate::{
 const JOINT: &str = "it is a joint conf change, which etcd never writes";
 
 impl Replica {
-    /// Applies committed entries in order, until the step has done its share of work. Halts at an entry that cannot be
-    /// applied.
+    /// Applies committed entries in order, until the step's work limit is reached. Halts the replica if an entry cannot
+    /// be applied.
     pub(super) fn apply_committed(&mut self, out: &mut Vec<Output>) {
         let (before, mut work) = (self.state_machine.applied(), 0);
         while self.can_apply() {
@@ -180,7 +180,8 @@ pub fn apply_recovered(
     }
 }
 
-/// Applies a conf change to the state machine. Returns its request, the change, and whether that was valid.
+/// Applies a conf change to the state machine. Returns the request id, the decoded change, and whether the change was
+/// valid.
 fn change_members(
     state: &mut StateMachine,
     entry: &Entry,

@@ -24,9 +24,9 @@ pub fn encode(change: ConfChange, request: RequestId) -> Entry {
     encode_within(change, request, None)
 }
 
-/// Encodes a conf change. The addition of a learner includes `learners_max`, the proposing member's limit. So all
-/// members reach the same decision, even while an operator changes `--max-learners`, and when they replay their logs
-/// afterwards.
+/// Encodes a conf change. The addition of a learner includes `learners_max`, the proposing member's limit. This way all
+/// members agree on whether the addition is valid, even while an operator is changing `--max-learners`. They also reach
+/// the same result when they replay their logs later.
 pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Option<usize>) -> Entry {
     let member_with = |id, peer_urls| Member { peer_urls, ..Member::undescribed(id) };
     let json = |member: Member, promote| {
@@ -76,7 +76,7 @@ pub fn addition_without_limit(entry: &Entry) -> Option<(RequestId, Member)> {
     }
 }
 
-/// The limit on learners in an entry's data. etcd writes none.
+/// Returns the limit on learners that is stored in a conf change entry. Entries written by etcd have no such limit.
 pub fn learners_max(data: &Bytes) -> Option<usize> {
     let change = <raftpb::ConfChange as prost::Message>::decode(data.clone()).ok()?;
     serde_json::from_slice::<Context>(change.context()).ok()?.learners_max

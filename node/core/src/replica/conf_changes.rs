@@ -119,7 +119,7 @@ impl Replica {
         self.voters_in(&peers.healthy)
     }
 
-    /// The number of voters among these members and this one.
+    /// Counts the voters in `members`. The local member counts too if it is a voter, even if it is not listed.
     fn voters_in(&self, members: &[MemberId]) -> usize {
         let is_in = |member: &&Member| member.id == self.config.id || members.contains(&member.id);
         self.state_machine.membership.voters().filter(is_in).count()

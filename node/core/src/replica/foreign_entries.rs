@@ -3,10 +3,11 @@
 //! Two flags reach the state machine: `--max-learners` decides whether the addition of a learner is valid, and
 //! `--election-timeout` sets the shortest TTL of a lease. A member of detcd writes its own value into the entry that it
 //! proposes, so every member decides alike, whatever its flags are. etcd and earlier releases write no value, and each
-//! of their members decides by its flags of that moment (`ValidateConfigurationChange`, `lessor.Grant`).
+//! of their members uses the flags that it has when it applies the entry (`ValidateConfigurationChange`,
+//! `lessor.Grant`).
 //!
-//! The outcome of an entry without such a value must not be decided a second time, because the flags may have changed
-//! since the first time.
+//! Once an entry without such a value has been applied, its outcome must not be evaluated again, because the flags may
+//! have changed in the meantime.
 use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 

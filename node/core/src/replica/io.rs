@@ -75,7 +75,7 @@ pub enum Input {
     Propose(Proposal),
     /// An operator requests a conf change. `peers` says which members are connected now.
     ConfChange { ticket: Ticket, trace: TraceId, change: ConfChange, peers: Peers },
-    /// An operator requests a leader transfer. It is done once the other member leads.
+    /// An operator requests a leader transfer. The request completes once the member `to` is the leader.
     Transfer { ticket: Ticket, to: MemberId },
     /// A snapshot from the leader arrived and is durable. `message` is the raft message that came with it.
     Snapshot { message: Message, snapshot: Snapshot },
@@ -189,8 +189,8 @@ pub enum Halt {
 pub enum Work {
     /// Entries remain to be proposed, replicated or applied. Calls wait for this work.
     Entries,
-    /// Watches remain to be served, obsolete records to be removed, or leases to be given deadlines. No call waits for
-    /// this work.
+    /// Background work remains: serving watches, removing obsolete records, or assigning deadlines to leases. No call
+    /// waits for this work.
     Background,
 }
 

@@ -37,8 +37,8 @@ use crate::{
     types::{Index, LeaseId, Millis, RequestId, Term, Ticket},
 };
 
-/// The most unanswered rounds in which the leader asks a quorum to confirm its leadership. The leader starts two rounds
-/// per election timeout. Beyond this limit it stops waiting for the oldest round.
+/// The maximum number of outstanding leadership checks. Each check is a read index round that a quorum must answer. The
+/// leader starts two rounds per election timeout. Beyond this limit it stops waiting for the oldest round.
 const ROUNDS_MAX: usize = 16;
 
 /// The state about leases that only the leader keeps, such as their deadlines and the requests that are waiting.
@@ -133,7 +133,7 @@ impl Replica {
         self.consensus.role() == Role::Leader && self.lease_leader.term == Some(self.consensus.term())
     }
 
-    /// Answers the requests that waited for the entries applied since the last call.
+    /// Resumes the lease requests that were waiting for a log index that has now been applied.
     pub(super) fn answer_applied_lease_requests(&mut self, out: &mut Vec<Output>) {
         let applied = self.state_machine.applied();
         while let Some((_, waiting)) = self.lease_leader.unapplied.pop_front_if(|(index, _)| *index <= applied) {
@@ -216,14 +216,14 @@ impl Replica {
         }
     }
 
-    /// Stops deciding about leases, and rejects all waiting requests.
+    /// Stops managing leases as the leader, and rejects all waiting lease requests with `error`.
     pub(super) fn stop_leading_leases(&mut self, error: RequestError, out: &mut Vec<Output>) {
         for request in self.lease_leader.stop_leading() {
             self.respond_lease(request.ticket, Err(error), out);
         }
     }
 
-    /// Starts or stops deciding about leases if this member's leadership has changed, and revokes expired leases.
+    /// Starts or stops managing leases if this member has gained or lost leadership. Also revokes expired leases.
     pub(super) fn lead_leases(&mut self, out: &mut Vec<Output>) {
         let term = self.consensus.term();
         let leads = self.consensus.role() == Role::Leader && self.state_machine.applied_term() == term;
@@ -317,7 +317,7 @@ impl Replica {
         oldest.is_some_and(|received| received.0 + self.config.election_ms / 2 < deadlines.last_tick().0)
     }
 
-    /// The ids of the leases that unapplied entries revoke and then grant again.
+    /// The ids of the leases that will be revoked and then granted again by entries that have not been applied yet.
     fn granted_again(&self) -> BTreeSet<LeaseId> {
         let mut revoked = BTreeSet::new();
         let mut granted = BTreeSet::new();

@@ -3,7 +3,7 @@
 //!
 //! The committed entries after a long command are applied to the command's preview, in order, until an entry needs
 //! records that the command changes. When the long command is done, the state machine applies the same entries again.
-//! Only then do watches get their events, and leases their deadlines.
+//! Only then are watch events sent and lease deadlines updated.
 //!
 //! Invariant: once a preview has included an entry, no later request sees this member in a state before that entry.
 use raft::eraftpb::{Entry, EntryType};
@@ -32,8 +32,8 @@ pub(super) struct Previews {
 image_by!(for Previews, |_, _out| (), |_bytes| Ok(Previews::default()));
 
 impl Replica {
-    /// Proposes the entries that a peer forwards. Drops those that members cannot apply, because they would halt every
-    /// member for good.
+    /// Proposes the entries that a peer has forwarded. On a leader, long writes go to its queue first. Entries that
+    /// cannot be applied are dropped, because once committed they would halt every member permanently.
     pub(super) fn pass_forwarded(&mut self, mut entries: Vec<Entry>) {
         entries.retain(|entry| self.entry_work(entry).is_some_and(|work| !self.queue_if_long(entry, work)));
         self.consensus.propose(entries);
@@ -130,7 +130,7 @@ impl Replica {
         self.previews.open.as_ref().is_some_and(|preview| self.consensus.has_committed_after(preview.index()))
     }
 
-    /// Applies committed entries to the preview, until the step has done its share of work.
+    /// Applies committed entries to the preview, until the step's work limit is reached.
     pub(super) fn preview_committed(&mut self, out: &mut Vec<Output>) {
         let Some(mut preview) = self.previews.open.take() else { return };
         let before = self.previews.frontier.index;

@@ -229,7 +229,7 @@ mod tests {
         entries.map(entry).collect()
     }
 
-    /// A state machine that has applied this many entries, with these rows of members.
+    /// Builds a state machine whose applied index is `applied` and whose backend lists the members in `rows`.
     fn loaded(applied: u64, rows: Membership) -> StateMachine {
         let mut state_machine = StateMachine::default();
         for index in 1..=applied {

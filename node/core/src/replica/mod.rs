@@ -83,7 +83,7 @@ pub struct Replica {
     written: WriteCounts,
     /// Received snapshots, each with the batch that must be durable before it replaces the state machine.
     received_snapshots: VecDeque<(PersistId, Snapshot)>,
-    /// Ticks since the start.
+    /// The number of ticks since this member started.
     ticks: u64,
     /// The last leader that was known.
     leader: MemberId,
@@ -265,7 +265,7 @@ impl Replica {
         self.watch_hub.count_slow(&self.state_machine.store)
     }
 
-    /// The work that the last step left for the next one, to keep steps short. If there is some, step with
+    /// The work that the last step left for the next one, to keep steps short. If this returns `Some`, step with
     /// [`Input::InboxEmpty`] again even if there are no new events.
     pub fn unfinished(&self) -> Option<Work> {
         if self.has_ended {
@@ -458,7 +458,8 @@ impl Replica {
         }
     }
 
-    /// Handles a change of leader. The new one may not know of the read index requests that went to the previous one.
+    /// Handles a change of leader. The new leader may not know of the read index requests that were sent to its
+    /// predecessor.
     fn note_leader(&mut self, out: &mut Vec<Output>) {
         let leader = self.consensus.leader();
         if leader != MemberId(0) && leader != self.leader {
@@ -469,8 +470,8 @@ impl Replica {
         }
     }
 
-    /// Proposes this member's name and client URLs until the state machine has them. A leader does the same with the
-    /// version of a new cluster.
+    /// Proposes this member's name and client URLs, and retries once per election timeout until they are applied. If
+    /// the cluster has no version yet, a leader also proposes the cluster version.
     fn publish_attributes(&mut self) {
         let is_due = self.published_at.is_none_or(|at| self.ticks >= at + self.config.election_ticks());
         // A new leader waits until it can propose its attributes and the cluster version together. If it proposed only

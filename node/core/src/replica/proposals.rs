@@ -78,8 +78,8 @@ impl Proposals {
         self.waiting.len() >= self.limits.pending_proposals_max || self.queued_bytes >= PENDING_PROPOSALS_BYTES_MAX
     }
 
-    /// Remembers who gets the answer to a command. `now` and `deadline` are ticks. All commands must have the same
-    /// timeout.
+    /// Registers `ticket` as waiting for the result of `request`. `now` and `deadline` are in ticks. All commands must
+    /// have the same timeout.
     pub fn await_command(&mut self, request: RequestId, ticket: Ticket, now: u64, deadline: u64) {
         let waiting = Waiting { ticket, since_tick: now, proposed_in: None, is_conf_change: false };
         self.waiting.insert(request, waiting);
@@ -103,8 +103,8 @@ impl Proposals {
         !self.queued.is_empty()
     }
 
-    /// Takes the queued entries, to be proposed in this term. A leader needs one fsync for all of them. It stops
-    /// after the entry that exceeds `bytes_max`; the next step takes the rest.
+    /// Takes queued entries to be proposed in `term` as one batch, so that a leader needs only one fsync for them. The
+    /// batch ends with the entry that brings its size above `bytes_max`. The next step takes the remaining entries.
     pub fn take_queued(&mut self, term: Term, bytes_max: usize) -> Vec<Entry> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while bytes <= bytes_max

@@ -175,7 +175,7 @@ mod tests {
             self.reads.next_round(now, true)
         }
 
-        /// Confirms a round and returns the tickets that are served then, one digit each.
+        /// Confirms a round. Returns the tickets of the reads that were served as a string, with one digit per ticket.
         fn confirm(&mut self, round: u64) -> String {
             self.reads.confirm(round, Index(3), Term(1), &mut self.out);
             self.reads.serve(Index(3), &mut self.out);

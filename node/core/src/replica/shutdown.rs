@@ -15,8 +15,8 @@ pub(super) struct Shutdown {
     stop_by: Option<u64>,
     /// Whether this member is still transferring leadership, or is waiting for the new leader, which may need its vote.
     is_transferring: bool,
-    /// The tick until which a former leader stays, to forward requests that still arrive to the new one. `None` before
-    /// leadership was transferred.
+    /// The tick until which a former leader keeps running, so that it can forward late requests to the new leader.
+    /// `None` until leadership has been transferred.
     forwards_until: Option<u64>,
     /// The tick at which this member learned of its removal.
     removed_at: Option<u64>,

@@ -33,7 +33,7 @@ pub struct Config {
     pub watch_progress_ms: u64,
     /// The time between two lease checkpoints. `None` if the leader writes none.
     pub lease_checkpoint_ms: Option<u64>,
-    /// Whether a conf change is rejected if it could cost the quorum.
+    /// Whether to reject a conf change that could leave the cluster without a quorum.
     pub strict_reconfig_check: bool,
     /// Whether this member asks for pre-votes before it begins an election.
     pub pre_vote: bool,
@@ -130,8 +130,8 @@ impl Recovered {
     /// become durable, in order. There are none if the member is already alone.
     ///
     /// All entries in the log count as committed, because a client may have been answered for an entry before this
-    /// member learned of its commit. etcd drops such entries. Its counterpart is `CreateConfigChangeEnts` in
-    /// `server/storage/util.go`.
+    /// member learned of its commit. etcd drops such entries. etcd's counterpart to this function is
+    /// `CreateConfigChangeEnts` in `server/storage/util.go`.
     ///
     /// Each conf change is committed before the next one is written. So after a crash at any point, at most one is
     /// uncommitted.
@@ -178,7 +178,7 @@ impl Recovered {
         Ok(batches)
     }
 
-    /// Appends an entry, and commits everything.
+    /// Appends `entry`, if any, and marks the whole log as committed. Returns the batch to write to disk.
     fn commit_all(&mut self, entry: Option<Entry>) -> Persist {
         self.entries.extend(entry.clone());
         self.hard_state.commit = self.last();

@@ -1,7 +1,7 @@
-//! A range in a replicated command that is read after the command was applied.
+//! A range read that is part of a replicated command, but is executed only after the command has been applied.
 //!
-//! Only the member that answers needs the result, and nothing in the state depends on it. So later entries do not wait
-//! for it.
+//! Only the member that answers the client needs the result, and the state does not depend on it. So later entries need
+//! not wait for the read.
 use super::command::Range;
 use crate::mvcc::{RangeResult, Store};
 

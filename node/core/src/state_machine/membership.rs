@@ -244,8 +244,8 @@ impl Membership {
         started + 1 > voters.div_ceil(2)
     }
 
-    /// Whether the started voters still form a quorum without this member. It is false for the last voter. etcd's check
-    /// is `IsReadyToRemoveVotingMember`.
+    /// Whether the started voters still form a quorum without the member `id`. It is false for the last voter. etcd's
+    /// check is `IsReadyToRemoveVotingMember`.
     pub(crate) fn could_lose_voter(&self, id: MemberId) -> bool {
         let rest = || self.voters().filter(|member| member.id != id);
         let (voters, started) = (rest().count(), rest().filter(|member| member.is_started()).count());

@@ -72,7 +72,8 @@ pub struct StateMachine {
     applied: Index,
     applied_term: Term,
     digest: Digest,
-    /// Whether `digest` misses the first entries, because the state machine was loaded from a file without a digest.
+    /// Whether `digest` does not cover the first entries, because the state machine was loaded from a file without a
+    /// digest.
     digest_is_partial: bool,
 }
 
@@ -186,8 +187,9 @@ impl StateMachine {
         self.applied_term
     }
 
-    /// Sets the applied term to `term`, the term that the log has for the last applied entry, if the backend's term is
-    /// missing or greater. It is missing in files of etcd 3.4, and a greater one means that the file is damaged.
+    /// Repairs the applied term that was read from the backend. `term` is the term of the last applied entry according
+    /// to the log. It replaces a backend term that is missing (as in files of etcd 3.4) or greater (as in a damaged
+    /// file).
     pub(crate) fn fix_applied_term(&mut self, term: Term) {
         if self.applied_term == Term(0) || self.applied_term > term {
             self.applied_term = term;

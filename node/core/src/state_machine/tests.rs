@@ -80,8 +80,8 @@ fn ignore_value_fails_if_the_same_transaction_deleted_the_key() {
     assert_eq!(run_txn(&ops), Err(RequestError::FutureRevision));
 }
 
-/// A put has both errors. On its own it reports the missing lease, but inside a transaction it reports the missing key.
-/// This matches etcd 3.6.
+/// The put refers to both a missing lease and a missing key. On its own it reports the missing lease, but inside a
+/// transaction it reports the missing key. This matches etcd 3.6.
 #[test]
 fn a_missing_lease_counts_before_a_missing_key_unless_in_a_transaction() {
     let put = Put { ignore_value: true, lease: LeaseId(5), ..put("a", "") };

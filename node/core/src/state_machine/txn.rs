@@ -169,8 +169,9 @@ fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
 }
 
 impl Executor<'_> {
-    /// Runs a transaction. It fails after some of its writes if a put keeps the value or lease of a key that the same
-    /// transaction has deleted; etcd crashes in that case. Other errors change nothing.
+    /// Runs a transaction. One error can occur after some writes have already been made: a put with `ignore_value` or
+    /// `ignore_lease` refers to a key that the same transaction has deleted. (etcd crashes in that case.) All other
+    /// errors leave the state unchanged.
     pub fn txn(&mut self, txn: &Txn) -> Result<Response, RequestError> {
         let chosen = ChosenTxn::of(self.writer.store(), self.leases, txn)?;
         self.run(&chosen)

@@ -76,12 +76,12 @@ impl WatchHub {
             || self.behind.range(..).next().is_some_and(|(next, _)| next.main <= store.revision().0)
     }
 
-    /// Serves watches that are behind, and removes those of closed streams, up to the limit of one step. Requests for
-    /// progress are answered as soon as they can be.
+    /// Serves watches that are behind, and removes the watches of closed streams, up to the work limit of one step.
+    /// Also answers progress requests as soon as possible.
     pub fn catch_up(&mut self, store: &Store, updates: &mut Vec<WatchUpdate>) {
         self.answer_progress(store, updates);
         let work_max = self.limits.watch_updates_per_step_max;
-        // Each kind of work gets a share of the step, so that none waits for ever.
+        // Give each kind of work a share of the step's budget, so that none of them starves.
         let share = (work_max / 6).max(1);
         let mut work = self.remove_closed(share) + self.return_waiting(share);
         work += self.notify_progress(share, store, updates) + self.check_live(2 * share, store);
@@ -238,8 +238,9 @@ impl WatchHub {
         records
     }
 
-    /// Reads history from a position on. A slice ends between two revisions, unless one revision has too many changes.
-    /// Returns the number of records and events.
+    /// Reads a slice of history that starts at `first`. A slice ends at a revision boundary, unless a single revision
+    /// has too many changes. Returns the work done: the number of records read and events built, plus the work of
+    /// finding their topics.
     fn read_slice(&mut self, first: Position, store: &Store) -> usize {
         let (records_max, bytes_max) = (self.limits.watch_slice_records_max, self.limits.watch_slice_bytes_max);
         let (mut records, mut bytes, mut revision) = (0, 0, Revision(0));
@@ -401,8 +402,9 @@ impl WatchHub {
         self.groups.remove(id);
     }
 
-    /// Puts a group into `live` or `behind`, whichever fits. It must be in neither yet. Its watches need the events
-    /// from `next` on.
+    /// Adds a group to `live` if it has caught up, and otherwise to `behind`. Its watches need the events from `next`
+    /// on. The group must not be in either yet. It is merged with any group of the same topic at the same position. An
+    /// empty group is deleted instead.
     pub(super) fn place_group(&mut self, id: GroupId, next: Position, revision: Revision) {
         if self.groups[id].watches.is_empty() {
             self.groups.remove(id);

@@ -6,7 +6,7 @@
 //! position on (`history.rs`). A group is behind if its watches started at a past or future revision, or if the last
 //! change was too much work for one step.
 //!
-//! If a watch is due an event while its stream has too many undelivered bytes, the watch leaves its group. It joins a
+//! If there is an event for a watch whose stream has too many undelivered bytes, the watch leaves its group. It joins a
 //! group again when the stream has room.
 //!
 //! If a revision has too many changes, they are not sent at the moment the revision is applied. Later steps look for
@@ -239,7 +239,7 @@ pub struct WatchHub {
     turn_is_oldest: bool,
     /// Groups that were served in this turn.
     served_in_turn: usize,
-    /// Streams that asked for progress in this step, and how often.
+    /// The streams that requested progress in this step, each with its number of requests.
     progress_asked: BTreeMap<StreamSlot, usize>,
     /// The streams that have room again and whose waiting watches are to be resumed. A stream may have filled up again
     /// since it was added to this set.
@@ -252,7 +252,7 @@ pub struct WatchHub {
     progress_from: Option<WatchSlot>,
     /// The number of the current round of progress notifications, counted from 1.
     progress_round: u64,
-    /// Streams whose requests for progress wait for watches that are behind.
+    /// The streams with progress requests that cannot be answered until their watches have caught up.
     progress_unanswered: BTreeMap<StreamSlot, Unanswered>,
 }
 
@@ -452,7 +452,7 @@ impl WatchHub {
         self.topics.leave(watch.topic);
     }
 
-    /// Checks the invariants in the head of this module.
+    /// Checks the invariants that this module's documentation lists.
     #[cfg(test)]
     fn check(&self, store: &Store) {
         let mut grouped = 0;

@@ -36,8 +36,8 @@ impl Unanswered {
 
     /// Returns the header revision for an update with these events while a progress request is waiting: the newest
     /// revision that the stream has been sent, including these events. The store's revision is not used, because the
-    /// answer to the progress request must reach every revision sent before it, and the watches might never reach the
-    /// store's revision while clients keep writing.
+    /// progress request cannot be answered until all watches have reached every revision sent so far. While clients
+    /// keep writing, the watches might never catch up with the store.
     pub fn header_of(&mut self, events: &Events) -> Revision {
         self.tell(events.last().map_or(self.told, |event| event.record.modified()));
         self.told
@@ -61,7 +61,8 @@ impl WatchHub {
         }
     }
 
-    /// Answers the new requests, or lets them wait.
+    /// Handles the progress requests that arrived in this step. A request is answered at once if all watches of its
+    /// stream are up to date, and waits if any are behind. It is dropped if a watch starts at a future revision.
     pub(super) fn answer_progress(&mut self, store: &Store, updates: &mut Vec<WatchUpdate>) {
         let now = store.revision();
         for (slot, count) in take(&mut self.progress_asked) {

@@ -50,7 +50,7 @@ impl Ranges {
         self.root = remove(self.root.take(), (range, topic));
     }
 
-    /// Calls `found` with the topic of each range that has the key. Returns the number of ranges that it has looked at.
+    /// Calls `found` with the topic of each range that contains `key`. Returns the number of ranges visited.
     pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) -> usize {
         let mut visited = 0;
         // The nodes to visit, each with a flag that is set if all ranges in its subtree are known to start at or before

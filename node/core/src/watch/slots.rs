@@ -1,13 +1,13 @@
-//! A slab: values with small numbers, which are reused after a removal.
+//! A slab: stores each value under a small index, and reuses the index after the value is removed.
 use std::ops::{Index, IndexMut};
 
 use crate::image::{Image, ImageError, Reader, Writer};
 
-/// A slab. A library's slab would not do, because a flight recording must also save which number is used next.
+/// A slab. A library's slab would not do, because a flight recording must also save which index is used next.
 #[derive(Debug, Clone)]
 pub struct Slots<T> {
     values: Vec<Option<T>>,
-    /// The numbers without a value. The last one is used next.
+    /// The indexes of the vacant slots. The last index in this list is reused first.
     free: Vec<usize>,
 }
 

@@ -1,5 +1,5 @@
-//! Topics: the ranges and options that watches ask for. Watches with the same ones share a topic, so that each event is
-//! looked up, collected and encoded once for all of them.
+//! Topics: the ranges and options that watches ask for. Watches with the same range and options share a topic, so that
+//! each event is looked up, collected and encoded once for all of them.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub struct Topics {
 image!(Topics { topics, ids, by_key, by_range });
 
 impl Topics {
-    /// Counts one more watch of the topic, which is created if it does not exist.
+    /// Increments the topic's count of watches, creating the topic if it does not exist.
     pub fn join(&mut self, key: TopicKey) -> TopicId {
         if let Some(id) = self.ids.get(&key) {
             self.topics[*id].watches += 1;
@@ -66,7 +66,7 @@ impl Topics {
         id
     }
 
-    /// Counts one watch less. After the last one the topic is removed, and another one may get its id.
+    /// Decrements the topic's count of watches. When it reaches zero, the topic is removed and its id may be reused.
     pub fn leave(&mut self, id: TopicId) {
         self.topics[id].watches -= 1;
         if self.topics[id].watches > 0 {

@@ -65,7 +65,7 @@ fn write(state_machine: StateMachine) -> Bytes {
     file.into()
 }
 
-/// Runs a check on both backends of each version, which have the same content.
+/// Runs `check` on the `db` file and the saved snapshot of each etcd version. The two files have the same content.
 fn for_each_backend(check: impl Fn(&Files, &Bytes)) {
     for_each_version(|files| [&files.db, &files.snapshot].into_iter().for_each(|file| check(files, file)));
 }

@@ -1,4 +1,4 @@
-//! Logs that real etcds wrote. Replaying them must lead to the same state as in etcd.
+//! Tests with WAL files that real etcd servers wrote. Replaying them must lead to the same state as in etcd.
 use bytes::Bytes;
 use detcd_core::{
     event::NodeEvent,
@@ -56,7 +56,7 @@ impl<'a> Log<'a> {
         recovered
     }
 
-    /// Starts a member from this log. Returns it and its applied index.
+    /// Starts a replica from this log. Returns the replica and its applied index.
     pub fn replay(&self) -> (Replica, Index) {
         let config = Config {
             id: self.metadata().member,
@@ -137,7 +137,7 @@ fn our_encoding_equals_that_of_etcd() {
         let bytes = Bytes::from(bytes);
         let (again, end) = read(&bytes);
         assert!(again == log.records && end == bytes.len());
-        // From 3.7 on etcd leaves out the type of normal entries.
+        // Skip the byte-for-byte comparison for etcd 3.7, which omits the type field of normal entries.
         if files.version != "3.7.3" {
             let same = bytes.iter().zip(log.segment).take_while(|(ours, theirs)| ours == theirs).count();
             assert_eq!((same, bytes.len()), (log.end, log.end));

@@ -1,4 +1,4 @@
-//! Snapshot files that real etcds wrote beside their backends.
+//! Tests with the `.snap` files that real etcd servers wrote next to their backends.
 use detcd_core::{
     format::{
         snap::{self, Snapshot},

@@ -102,7 +102,7 @@ impl Cluster {
         durable.entries.last().map_or(durable.before, |entry| (Index(entry.index), Term(entry.term)))
     }
 
-    /// Starts a member. A new one starts with empty files.
+    /// Starts a member. A member that has never run starts with empty files.
     pub fn start(&mut self, id: u64) {
         let tail_bytes = self.tail_bytes;
         let member = self.members.entry(id).or_default();
@@ -128,8 +128,8 @@ impl Cluster {
         self.input(id, Input::InboxEmpty);
     }
 
-    /// Ends a member as a power failure does. It loses the batches that are not durable, and also the last `lost`
-    /// durable entries.
+    /// Simulates a power failure. The member loses the batches that are not durable, and also the last `lost` durable
+    /// entries.
     pub fn crash(&mut self, id: u64, lost: usize) {
         let member = self.member(id);
         member.replica = None;
@@ -140,7 +140,7 @@ impl Cluster {
         durable.hard_state.commit = durable.hard_state.commit.min(durable.last());
     }
 
-    /// Ends a member with a power failure that loses only the hard state of the last batch.
+    /// Simulates a power failure in which the member loses only the hard state of its last batch.
     pub fn tear(&mut self, id: u64) {
         let disk = &mut self.member(id).disk;
         disk.crash(disk.outcomes().into_iter().nth_back(1).expect("a batch is being written"));
@@ -173,7 +173,7 @@ impl Cluster {
         self.isolated.clear();
     }
 
-    /// The disk of this member completes nothing until `heal`.
+    /// Stalls the disk of member `id`, so that no write completes until `heal` is called.
     pub fn stall(&mut self, id: u64) {
         self.stalled.insert(id);
     }
@@ -253,7 +253,7 @@ impl Cluster {
     }
 
     /// Delivers or loses the snapshots in flight from one member to another. If `is_answered`, the sender learns the
-    /// result. Returns their number.
+    /// result. Returns the number of snapshots.
     pub fn end_snapshots(&mut self, from: u64, to: u64, delivered: bool, is_answered: bool) -> usize {
         let is_on_link = |snapshot: &mut SnapshotInFlight| (snapshot.from, snapshot.to) == (from, to);
         let snapshots: Vec<_> = self.snapshots.extract_if(.., is_on_link).collect();
@@ -282,7 +282,7 @@ impl Cluster {
         }
     }
 
-    /// Loses all messages in flight from one member to another. Returns their number.
+    /// Drops all messages in flight from one member to another. Returns how many were dropped.
     pub fn drop_messages(&mut self, from: u64, to: u64) -> usize {
         self.links.remove(&(from, to)).map_or(0, |messages| messages.len())
     }
@@ -302,7 +302,7 @@ impl Cluster {
         lines
     }
 
-    /// Makes batches durable, up to and including the next `count` with `sync`.
+    /// Completes the member's pending disk writes in order, until `count` batches with `sync` have become durable.
     pub fn persist(&mut self, id: u64, count: usize) {
         if self.stalled.contains(&id) {
             return;

@@ -89,7 +89,8 @@ impl Names {
         }
     }
 
-    /// The round of a heartbeat. In heartbeats the leader puts a sequence number before the context of the request.
+    /// Formats the read index round that a heartbeat belongs to. In heartbeats the leader puts a sequence number before
+    /// the context of the request.
     fn heartbeat_round(&mut self, context: &[u8]) -> String {
         self.round(context.split_at_checked(8).map_or(context, |(_, context)| context))
     }

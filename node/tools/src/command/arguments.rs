@@ -19,7 +19,7 @@ use crate::{
     go,
 };
 
-/// The environment variables that are known but do not correspond to a flag, without their prefix.
+/// Known environment variables that do not correspond to a flag. The names omit the tool's prefix, such as `ETCDCTL_`.
 const OTHER_VARIABLES: [&str; 3] = ["API", "WATCH_KEY", "WATCH_RANGE_END"];
 
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ impl Args {
         self.path[1..].iter().fold(self.program.to_owned(), |name, command| format!("{name} {}", command.name))
     }
 
-    /// All flags that apply to the command, its own first.
+    /// All flags that apply to the command: first its own flags, then those that it inherits.
     pub fn flags(&self) -> impl Iterator<Item = &'static Flag> {
         self.path.iter().rev().flat_map(|command| command.flags)
     }

@@ -1,4 +1,4 @@
-//! The methods of the API that have one request and one answer.
+//! The unary gRPC methods of etcd's API.
 use detcd_node::proto::etcdserverpb as pb;
 use prost::Message;
 

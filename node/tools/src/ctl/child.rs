@@ -1,4 +1,4 @@
-//! Runs the command of `watch`, `lock` or `elect`.
+//! Runs the child process that the user passes to `watch`, `lock` or `elect`.
 use std::{
     ffi::{CStr, OsStr},
     io,

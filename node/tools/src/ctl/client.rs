@@ -34,7 +34,7 @@ use crate::{
     output::Printer,
 };
 
-/// The most attempts at a call that members refuse, as in etcd.
+/// The maximum number of attempts for one call, as in etcd.
 const ATTEMPTS_MAX: usize = 100;
 pub const PAUSE: Duration = Duration::from_millis(25);
 /// The longest pause between two attempts to connect. The pause doubles until it reaches this value.
@@ -92,7 +92,7 @@ pub async fn discover(args: &Args) -> Result<Options> {
     Ok(options)
 }
 
-/// Makes the client and the printer, which most commands begin with.
+/// Creates the client and the printer from the flags. Most commands call this first.
 pub async fn connect(args: &Args) -> Result<(Client, Printer)> {
     let printer = Printer::new(args)?;
     Ok((Client::new(discover(args).await?).await?, printer))

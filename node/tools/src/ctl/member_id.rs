@@ -1,4 +1,4 @@
-//! The argument that names a member.
+//! Parses a member id that is given as a command-line argument.
 use crate::{
     command::Args,
     error::{Error, Result},

@@ -1,4 +1,4 @@
-//! `etcdctl`: the list of its commands. Each runs on one thread.
+//! `etcdctl`: the list of its commands. Each command runs on a single thread.
 //!
 //! This module may use `command`, `completion`, `dns`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and
 //! `utl`.

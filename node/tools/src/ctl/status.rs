@@ -16,7 +16,7 @@ pub const MAY_HAVE_HAPPENED: &str = "the request may or may not have taken effec
 pub const USERS_CHANGED: &str = "etcdserver: revision of auth store is old";
 const NO_USER: &str = "etcdserver: user name is empty";
 
-/// The errors that etcd's client prints together with their gRPC code, in the same way as errors that it does not know.
+/// The known errors that etcd's client prints together with their gRPC code, as it does for unknown errors.
 const WITH_CODE: [&str; 5] = [
     "etcdserver: invalid client api version",
     "etcdserver: watch canceled",
@@ -25,7 +25,7 @@ const WITH_CODE: [&str; 5] = [
     "etcdserver: request canceled",
 ];
 
-/// The advice for common errors. Each line has the beginning of an error, a bar, and what to do.
+/// The advice for common errors. Each line has the beginning of an error, a `|`, and the advice for the user.
 const ADVICE: &str = "\
 user name is empty|authentication is on; log in with --user
 authentication failed|check name and password; with --password, --user has only the name
@@ -54,7 +54,7 @@ pub fn is_broken(status: &Status) -> bool {
     status.source().is_some()
 }
 
-/// Whether the error is transient, so that another member, or this one a little later, may do better.
+/// Whether the error is transient, so that a retry may succeed, either on another member or a little later.
 pub fn is_passing(status: &Status) -> bool {
     is_broken(status) || status.code() == Code::Unavailable
 }

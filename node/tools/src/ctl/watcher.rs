@@ -1,4 +1,4 @@
-//! A watch that goes on at another member if its connection breaks, without losing or repeating an event.
+//! A watch that resumes on another member if its connection breaks, without losing or repeating an event.
 use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::error::{Error, Result};
 
-/// The most times that the watcher logs in again because its new token turns out to be out of date.
+/// The maximum number of times that the watcher logs in again after its new token is rejected as out of date.
 const LOG_INS_MAX: usize = 3;
 
 pub struct Watcher<'a> {

@@ -1,4 +1,4 @@
-//! Reads a snapshot or a member's `db`, and refuses one that is damaged or foreign.
+//! Reads a snapshot or a member's `db`, and refuses one that is damaged or in another format.
 //!
 //! | file | what is checked besides the structure |
 //! |---|---|

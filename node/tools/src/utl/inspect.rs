@@ -1,5 +1,5 @@
-//! `snapshot status` and `hashkv`, which only read. etcd's are `snapshot_command.go` and `hashkv_command.go` in
-//! `etcdutl/etcdutl`.
+//! `snapshot status` and `hashkv`, which only read. etcd's counterparts are `snapshot_command.go` and
+//! `hashkv_command.go` in `etcdutl/etcdutl`.
 use detcd_core::{
     state_machine::backend::{Builder, StatusFold},
     types::Revision,
@@ -26,7 +26,7 @@ struct Figure {
     field: &'static str,
     json_name: &'static str,
     value: String,
-    /// The value in a form for people to read.
+    /// The value in human-readable form.
     shown: String,
 }
 

@@ -1,4 +1,4 @@
-//! `snapshot restore` and `snapshot restore-cluster`: the directories of a new cluster that has the data of a snapshot.
+//! `snapshot restore` and `snapshot restore-cluster`: create the data directories of a new cluster from a snapshot.
 //!
 //! As with etcd's tool (`Restore` in `etcdutl/snapshot/v3_snapshot.go`), the new log begins with a snapshot in term 1,
 //! whose index is the number of members. So each member may be restored by either tool.
@@ -121,7 +121,8 @@ fn restore_cluster(args: &Args) -> Result<()> {
         return Err(Error::bad_arguments(r#"required flag(s) "initial-cluster" not set"#));
     }
     let bump = bump(args)?;
-    // With a new token, members of the old cluster that still run cannot disturb the new one.
+    // Default to a fresh cluster token, so that any members of the old cluster that are still running cannot disturb
+    // the new cluster.
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let token =
         Some(args.text("initial-cluster-token")).filter(|token| !token.is_empty()).unwrap_or(format!("restored-{now}"));
@@ -145,7 +146,7 @@ fn restore_cluster(args: &Args) -> Result<()> {
     say("Then start all members with their usual flags.")
 }
 
-/// Runs `write`, which lists the paths that it creates. After an error they are removed.
+/// Runs `write`, which must add each path that it creates to the given list. If `write` fails, those paths are removed.
 fn all_or_nothing(write: impl FnOnce(&mut Vec<PathBuf>) -> Result<()>) -> Result<()> {
     let mut created = Vec::new();
     let written = write(&mut created);
@@ -210,8 +211,8 @@ fn is_same_place(one: &[String], other: &[String]) -> bool {
 }
 
 fn check_unused(flag: &str, dir: &Path) -> Result<()> {
-    // A mount point has `lost+found` from the start, and the flight recorder's directory has nothing that a member
-    // reads.
+    // Two entries do not count as data: `lost+found`, which a fresh mount point already has, and the flight recorder's
+    // directory, which a member never reads.
     let is_no_data = |entry: fs::DirEntry| ["lost+found", RECORDINGS_DIR].iter().any(|name| entry.file_name() == *name);
     let is_unused = |entries: fs::ReadDir| entries.flatten().all(is_no_data);
     // Refuse a path like `missing/../dir`. It does not exist now, but once `missing` is created it may lead to any

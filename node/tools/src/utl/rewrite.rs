@@ -1,4 +1,4 @@
-//! `defrag` and `migrate`: replace the `db` of a stopped member. etcd's are `defrag_command.go` and
+//! `defrag` and `migrate`: replace the `db` of a stopped member. etcd's counterparts are `defrag_command.go` and
 //! `migrate_command.go` in `etcdutl/etcdutl`.
 use std::{
     fs::{self, File, TryLockError},
@@ -52,7 +52,7 @@ struct Stopped {
     backend: Backend,
     rows: Rows,
     totals: Totals,
-    /// The old `db`, locked as etcd and detcd lock it.
+    /// The old `db`, held with the same lock that etcd and detcd take.
     old: File,
     /// The lock on the directory, which detcd also takes.
     _directory: File,

@@ -1,4 +1,4 @@
-//! All rows of a backend in memory, to change some and write a new file.
+//! Holds all rows of a backend in memory, so that a command can change some of them and write a new file.
 use std::{collections::BTreeMap, fs::File, io::Write, os::unix::fs::FileExt, path::Path};
 
 use detcd_core::{
@@ -102,7 +102,7 @@ impl Rows {
         }
     }
 
-    /// Fills a new file, with detcd's checksum, and makes it durable.
+    /// Writes the rows and detcd's checksum to a new file, and syncs the file.
     pub fn write(&self, mut file: File, path: &Path) -> Result<()> {
         let failed = |error| Error::file("write", path, &error);
         let mut writer = Writer::new(self);

@@ -114,7 +114,8 @@ impl Algorithm {
     }
 }
 
-/// Sorts messages by receiver, because raft-rs visits members in hash map order, which may differ in a clone.
+/// Sorts messages by receiver, so that their order is deterministic. raft-rs produces them in the iteration order of a
+/// hash map, and that order may differ between a replica and its clone.
 fn by_receiver(mut messages: Vec<Message>) -> Vec<Message> {
     messages.sort_by_key(|message| message.to);
     messages
@@ -157,7 +158,8 @@ struct State {
     votes: Vec<(u64, bool)>,
     progress: Vec<(u64, Progress)>,
     messages: Vec<Message>,
-    /// Requests for a read index, each with its index and the members that have confirmed it.
+    /// Pending read index requests. Each is stored with its read index and the members that have confirmed the leader
+    /// for it so far.
     unconfirmed_reads: Vec<(Message, (u64, Vec<u64>))>,
     confirmed_reads: Vec<(u64, Bytes)>,
 }

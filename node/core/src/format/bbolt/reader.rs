@@ -31,7 +31,7 @@ use super::{
     tree::{Element, Page, Pointer, Tree, TreeItem},
 };
 
-/// The next item of a file.
+/// The result of [`Reader::pull`]: the next item of the file, or a request for more bytes.
 #[derive(Debug)]
 pub enum Next<'a> {
     /// The reader needs these bytes of the file. The caller passes them to [`Reader::give`].
@@ -97,8 +97,8 @@ struct PendingRead {
 #[derive(Debug, Clone, Copy)]
 enum ReadPurpose {
     FirstMeta,
-    /// The second meta page, at the offset that this page size gives. If the first meta is invalid, the real page size
-    /// is unknown, and the reader tries every possible size.
+    /// The second meta page, whose offset in the file equals the page size. If the first meta is invalid, the real page
+    /// size is unknown, and the reader tries every possible size.
     SecondMeta {
         page_bytes: usize,
     },
@@ -146,7 +146,7 @@ impl Reader {
         self.meta.transaction
     }
 
-    /// Passes the bytes that [`Reader::pull`] requested. Without them, `pull` requests them again.
+    /// Passes the bytes that [`Reader::pull`] requested. Until this is called, `pull` keeps repeating its request.
     ///
     /// Panics if no bytes were requested, or if `bytes` does not have the requested length.
     pub fn give(&mut self, bytes: Bytes) {

@@ -1,4 +1,4 @@
-//! The reader returns what the writer wrote, detects damage, and ends for any input.
+//! Tests that the reader returns what the writer wrote, detects damage, and terminates on any input.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -190,7 +190,8 @@ fn check_flips(file: &[u8], bits: impl Iterator<Item = usize>) {
     assert!(detected > 0 && changed > 0, "{detected} detected, {changed} changed");
 }
 
-/// The number of rows, or of names of empty buckets, in which two contents with the same number of rows differ.
+/// Counts the differences between `a` and `b`, which must have the same number of rows. Each differing row counts as
+/// one, and so does each empty bucket whose name differs.
 fn differences(a: &Content, b: &Content) -> usize {
     let flat = |content: &Content| -> Vec<(Vec<u8>, Vec<u8>)> { content.values().flatten().cloned().collect() };
     let (a_rows, b_rows) = (flat(a), flat(b));

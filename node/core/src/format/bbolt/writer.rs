@@ -43,7 +43,7 @@ pub trait Row {
 
 pub type Rows<'a, R> = Box<dyn Iterator<Item = R> + 'a>;
 
-/// The rows of a file, in ascending order of their keys. It must return the same rows each time.
+/// Supplies the rows of a file, in ascending key order. A source must return the same rows each time it is asked.
 pub trait Source {
     type Row<'a>: Row
     where
@@ -52,7 +52,7 @@ pub trait Source {
     /// The names of the buckets, in ascending order.
     fn buckets(&self) -> &'static [&'static str];
 
-    /// The rows of a bucket whose keys are above `after`, or all of them.
+    /// Returns the rows of `bucket` whose keys are greater than `after`, or all of its rows if `after` is `None`.
     fn rows<'a>(&'a self, bucket: &'static str, after: Option<&[u8]>) -> Rows<'a, Self::Row<'a>>;
 }
 
@@ -76,7 +76,7 @@ struct Extent {
 }
 
 impl<S: Source> Writer<S> {
-    /// Measures all rows. The time it takes grows with the number of rows.
+    /// Creates a writer and runs the first pass, which measures all rows. Its cost grows with the number of rows.
     pub fn new(source: S) -> Writer<S> {
         let mut pages = Pages::new(None);
         for bucket in source.buckets() {
@@ -247,7 +247,7 @@ impl Pages {
         id
     }
 
-    /// Adds a page, whose first key is given, to the branch at this level.
+    /// Adds page `id`, whose first key is `first`, as a child of the unfinished branch at `level`.
     fn add_child(&mut self, level: usize, first: &[u8], id: PageId) {
         if level == self.branches.len() {
             self.branches.push(Branch::default());

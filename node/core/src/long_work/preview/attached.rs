@@ -36,12 +36,12 @@ pub struct GrownLeases {
 }
 
 /// One key that represents several newly attached keys of a lease in permission checks. The starts and ends of all
-/// permitted ranges divide the key space into intervals, and the same users may write all keys in one interval. So one
-/// key per lease and interval is enough.
+/// permitted ranges divide the key space into intervals, and all keys in an interval have the same write permissions.
+/// So one key per lease and interval is enough.
 struct Sample {
     lease: LeaseId,
-    /// The number of the interval of the key space in which the key lies. The same users may write all keys in an
-    /// interval.
+    /// Identifies the interval of the key space that contains the key. All keys in an interval have the same write
+    /// permissions.
     writers: u32,
     /// The key's index in the list of keys.
     key: u32,

@@ -46,7 +46,7 @@ impl Footprint {
     }
 }
 
-/// The keys that some writes name, in no order.
+/// The keys and ranges that a set of writes refers to, unsorted.
 #[derive(Default)]
 pub struct WrittenKeys {
     put: KeyList,
@@ -54,8 +54,8 @@ pub struct WrittenKeys {
     /// The start keys of the deletions. `ends` has their end keys, with an empty key for an unbounded range.
     starts: KeyList,
     ends: KeyList,
-    /// Two counts for each key in `put`: the deletions that precede the put in the transaction, and the puts with
-    /// `ignore_value` or `ignore_lease` (see `kept`) that precede it.
+    /// Two counts for each key in `put`. The first is the number of deletions that precede the put in the transaction.
+    /// The second is the number of preceding puts with `ignore_value` or `ignore_lease` (see `kept`).
     before_put: Vec<(u32, u32)>,
     /// For each key in `kept`, how many deletions came before it.
     before_kept: Vec<u32>,

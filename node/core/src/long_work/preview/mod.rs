@@ -1,4 +1,5 @@
-//! A preview: the state machine after a long command, before the records of that command exist.
+//! A preview approximates the state machine after a long command. It is available early, because it is computed without
+//! writing the command's records.
 //!
 //! A preview has the revision that the command leads to, and the command's footprint: the keys that it may change. All
 //! other keys are up to date. So a later command or read that needs no key in the footprint gets the same result from
@@ -8,8 +9,8 @@
 //! real keys, or a stand-in key that the same users may write. It may also have extra keys from the footprint. So a
 //! preview never permits too much, but it may wrongly deny.
 //!
-//! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview
-//! are wrong.
+//! A preview is eventually discarded, and the state machine applies each entry itself. The digest and the history of a
+//! preview are incomplete and must not be used.
 mod attached;
 mod footprint;
 mod make;

@@ -85,7 +85,7 @@ fn read_now(response: Response) -> Response {
     }
 }
 
-/// A state machine with the leases 1 and 2. Ann may read and write the keys below 6.
+/// A state machine with leases 1 and 2, in which the user `ann` may read and write the keys below 6.
 struct Member(StateMachine);
 
 impl Member {

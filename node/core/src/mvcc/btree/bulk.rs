@@ -1,4 +1,4 @@
-//! Fills a tree with many records in ascending order, faster than one insertion after another.
+//! Bulk operations for records in ascending order. They are faster than handling one record at a time.
 use std::{iter::Peekable, sync::Arc};
 
 use super::{BTree, Branch, Inserted, Leaf, NODE_LEN_MAX, Node, SortKey, Split};
@@ -95,8 +95,8 @@ impl<O: SortKey> BTree<O> {
         self.fill(records, Leaf::insert::<O>);
     }
 
-    /// Appends ascending records that are above all records that the tree has ever held. This needs no search within a
-    /// leaf.
+    /// Appends records, which must be in ascending order and greater than every record that the tree has ever held.
+    /// This avoids searching within a leaf.
     pub fn append(&mut self, records: impl Iterator<Item = Record>) {
         self.fill(records, |leaf, record| {
             debug_assert!(leaf.records.last().is_none_or(|last| O::key(last) < O::key(&record)));

@@ -1,4 +1,4 @@
-//! Reads many ranges of keys in one pass, faster than a search for each.
+//! A cursor that reads many key ranges in one pass, which is faster than searching the tree for each range.
 use std::hint::black_box;
 
 use super::{BTree, Branch, ByKey, Node, SortKey};

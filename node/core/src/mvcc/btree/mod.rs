@@ -38,7 +38,7 @@ const NODE_LEN_MAX: usize = 32;
 const NODE_LEN_MIN: usize = 8;
 /// The number of records by which the capacity of a leaf grows.
 const LEAF_GROWTH: usize = 8;
-/// Keys up to this length are compared without the C library.
+/// Keys up to this length are compared inline instead of with `memcmp`.
 const SHORT_KEY_BYTES: usize = 16;
 
 /// The part of a record that a tree is ordered by.
@@ -453,7 +453,7 @@ impl Leaf {
         right
     }
 
-    /// Appends the records of the next leaf. Both together must fit into one.
+    /// Appends the records of the next leaf, `right`. The combined records must fit into one leaf.
     fn append(&mut self, right: &Leaf) {
         let (len, more) = (self.records.len(), right.records.len());
         self.records.reserve_exact(more);
@@ -477,7 +477,8 @@ struct Leaves<'a, B> {
 }
 
 impl<'a, B> Leaves<'a, B> {
-    /// The children in this range of indexes, without those that `skips_dead` leaves out.
+    /// Returns the children of `branch` at the indexes `places`. If `skips_dead` is set, children without a live record
+    /// are omitted.
     fn children(
         &self,
         branch: &'a Branch<B>,

@@ -13,7 +13,8 @@ fn long_write(ticket: u64) -> Input {
     proposal_of(ticket, Command::Txn(Txn { success: (0..LONG).map(put).collect(), ..Txn::default() }))
 }
 
-/// Each of three members proposes a long write. The leader, at position 0, has begun to apply one.
+/// Builds a cluster in which each of three members has proposed a long write. The leader, `members[0]`, has started to
+/// apply the first of these writes.
 fn with_three_long_writes() -> Vec<TestMember> {
     let mut members = cluster(3);
     elect(&mut members, 0);

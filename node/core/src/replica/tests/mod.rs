@@ -1,4 +1,4 @@
-//! Tests with members whose messages and batches go nowhere until the test moves them.
+//! Replica tests. Messages are delivered and disk writes complete only when a test says so.
 use raft::eraftpb::{self, MessageType};
 
 use super::*;
@@ -104,7 +104,7 @@ impl TestMember {
         self.step_all([Input::Tick { now: Millis(self.now) }]);
     }
 
-    /// Makes batches durable, up to and including the next `count` with `sync`.
+    /// Completes pending disk writes in order, until `count` batches with `sync` have become durable.
     fn sync(&mut self, count: usize) {
         for _ in 0..count {
             let Some(at) = self.writing.iter().position(|batch| batch.sync) else { return };
@@ -121,7 +121,7 @@ impl TestMember {
         self.step_all([proposal(ticket, bytes)]);
     }
 
-    /// Takes the messages to this member.
+    /// Removes and returns the undelivered messages that are addressed to the member `to`.
     fn sent_to(&mut self, to: u64) -> Vec<eraftpb::Message> {
         self.sent.extract_if(.., |message| message.to == to).collect()
     }
@@ -202,7 +202,7 @@ pub(super) fn exchange(members: &mut [TestMember]) {
     }
 }
 
-/// Ticks until the member at this position leads. If another member is elected, it transfers leadership.
+/// Ticks until `members[at]` is the leader. Any other member that is elected transfers its leadership there.
 fn elect(members: &mut [TestMember], at: usize) {
     let to = members[at].replica.config.id;
     while members[at].role() != Role::Leader {
@@ -425,8 +425,8 @@ fn a_member_without_a_leader_queues_a_limited_number_of_reads() {
     assert_eq!(members[0].answers(), [rejected(count - 2), rejected(count - 1)]);
 }
 
-/// The files of one of three members. The log has this many committed entries after those of the bootstrap. With three
-/// members, none wins an election by itself.
+/// Builds the recovered state of a member whose log has `entries` committed entries after the bootstrap entries. The
+/// cluster has three members, so that this member cannot win an election by itself.
 fn recovered(entries: u64) -> Recovered {
     let initial_members = [1, 2, 3].map(initial_member);
     let mut recovered = bootstrap_log(&initial_members);

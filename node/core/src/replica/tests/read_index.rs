@@ -1,4 +1,4 @@
-//! Read index requests from followers, also from followers that run etcd.
+//! Tests read index requests from followers, including followers that run etcd.
 use raft::eraftpb::{Entry, Message as RaftMessage, MessageType};
 
 use super::*;

@@ -1,4 +1,4 @@
-//! No message from a peer makes a member panic.
+//! Tests that no message from a peer can make a member panic.
 use proptest::{collection::vec, prelude::*, sample::select};
 use raft::eraftpb::{Entry, EntryType, Message as RaftMessage, MessageType};
 
@@ -277,7 +277,7 @@ fn an_entry_that_cannot_be_applied_is_not_replicated() {
     assert_eq!(members[0].replica.consensus.last_index(), last);
 }
 
-/// raft-rs panics at a configuration without voters.
+/// raft-rs would panic if it were given a configuration without voters.
 #[test]
 fn a_log_that_begins_with_a_learner_halts_the_member() {
     let mut member = cluster(1).swap_remove(0);

@@ -25,7 +25,7 @@ use crate::{
     types::Index,
 };
 
-/// The name of the role that may do everything, and of a user who has it.
+/// The name of both the root role, which may do everything, and the root user.
 const ROOT: &str = "root";
 /// The initial auth revision, before any change of users or roles.
 const FIRST_REVISION: u64 = 1;
@@ -127,7 +127,8 @@ impl Auth {
         }
     }
 
-    /// Whether a password that was correct at this auth revision is still correct.
+    /// Whether a log-in that `user` made at `auth_revision` is still valid. A later password change, for example,
+    /// invalidates it.
     pub fn accepts_login(&self, user: &str, auth_revision: u64) -> bool {
         self.users.get(user).is_some_and(|user| auth_revision >= user.password_since.max(self.logins_since))
     }
@@ -141,8 +142,8 @@ impl Auth {
         }
     }
 
-    /// The bounds of all writable ranges, in ascending order. The same users may write all keys from one bound up to
-    /// the next.
+    /// The bounds of all writable ranges, in ascending order. All keys between two consecutive bounds have the same
+    /// write permissions.
     pub(crate) fn write_borders(&self) -> Vec<&[u8]> {
         let mut borders: Vec<_> = self.roles.values().flat_map(|role| role.writable.borders()).collect();
         borders.sort_unstable();

@@ -24,10 +24,10 @@ pub enum Action<'a> {
     Read(&'a KeyRange),
     /// Run a read-only transaction, which needs no entry in the log.
     Txn(&'a Txn),
-    /// See these keys of a lease.
+    /// List the given keys, which are attached to a lease.
     ReadKeys(&'a [&'a [u8]]),
     RenewLease(LeaseId),
-    /// List all leases. The check takes long if there are many.
+    /// List all leases. The permission check is slow if there are many leases.
     ListLeases,
     ReadUser(&'a str),
     ReadRole(&'a str),

@@ -1,4 +1,5 @@
-//! The keys that a role may read, or write. etcd's counterpart is `server/auth/range_perm_cache.go`.
+//! The set of key ranges on which a role has one kind of permission (read or write). etcd's counterpart is
+//! `server/auth/range_perm_cache.go`.
 use bytes::Bytes;
 
 use crate::{
@@ -17,7 +18,7 @@ pub enum End {
 #[derive(Debug)]
 pub struct Ranges(Vec<(Bytes, End)>);
 
-/// The keys of a permission. `None` if there are none.
+/// Returns the key range that a permission covers, or `None` if it covers no keys.
 pub fn range_of(permission: &Permission) -> Option<KeyRange> {
     let range = KeyRange::new(permission.key.clone(), permission.range_end.clone());
     (!range.start.is_empty() && !range.is_empty()).then_some(range)

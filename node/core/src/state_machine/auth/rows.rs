@@ -1,4 +1,4 @@
-//! Users and roles as rows of etcd's backend, and back.
+//! Converts users and roles to and from rows of etcd's backend.
 use std::sync::Arc;
 
 use prost::Message;

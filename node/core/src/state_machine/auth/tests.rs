@@ -25,7 +25,7 @@ fn change_password(name: &str, hash: &str) -> AuthChange {
     AuthChange::ChangePassword(pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() })
 }
 
-/// Authentication is enabled. Ann has a role for each list of permissions.
+/// Builds an `Auth` with authentication enabled, in which the user `ann` has one role for each list of permissions.
 pub fn with_roles(roles: &[Vec<Permission>]) -> Auth {
     let mut changes = vec![add_user(ROOT), grant_role(ROOT, ROOT), add_user("ann"), AuthChange::Enable];
     for (number, permissions) in roles.iter().enumerate() {

@@ -83,7 +83,7 @@ pub(super) type UnusedRows = BTreeMap<(&'static str, Bytes), Bytes>;
 pub enum BackendError {
     #[error("row {} of bucket {bucket}: {reason}", hex(key))]
     Row { bucket: String, key: Vec<u8>, reason: String },
-    /// The rows of this bucket are valid one by one, but inconsistent when taken together.
+    /// Each row of this bucket is valid on its own, but the rows contradict each other.
     #[error("bucket {bucket}: {reason}")]
     Bucket { bucket: &'static str, reason: String },
 }

@@ -1,4 +1,4 @@
-//! Commands about users and roles in an entry of the log.
+//! Encodes and decodes the log entries for commands about users and roles.
 use super::{Command, CommandError};
 use crate::proto::etcdserverpb as pb;
 

@@ -1,4 +1,4 @@
-//! Commands as the messages of etcd's API, and back.
+//! Converts commands to and from the protobuf messages of etcd's API.
 use bytes::Bytes;
 
 use super::{Command, Compare, Delete, Op, Put, Range, Relation, Target, Txn};

@@ -28,7 +28,7 @@ const HEADER_BYTES: usize = 24;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Caller {
     pub user: String,
-    /// The revision of the users and roles at which the user's credentials were valid. 0 without credentials.
+    /// The auth revision at which the user's credentials were valid, or 0 if the request had no credentials.
     pub auth_revision: u64,
 }
 
@@ -119,7 +119,7 @@ impl LargeTxn {
     /// Recognises an entry with a large transaction, and returns `None` for any other. This takes a fraction of the
     /// time of decoding it.
     pub fn of(data: &Bytes) -> Option<LargeTxn> {
-        // Each operation takes several bytes, so a shorter entry cannot have enough of them.
+        // Skip short entries. Each operation takes several bytes, so they cannot hold a large transaction.
         let (encoded, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
         let operations = plain_txn::count_operations(&encoded, usize::MAX)?;
         (operations > STEP_WORK_MAX).then(|| LargeTxn { header: header.into(), operations, encoded })

@@ -79,7 +79,8 @@ pub enum Relation {
     Unknown,
 }
 
-/// The field of a key to compare, and the value to compare it with. A key that does not exist has 0 in each number.
+/// The field of a key to compare, and the value to compare it with. For a key that does not exist, all numeric fields
+/// count as 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     Version(i64),
@@ -189,7 +190,8 @@ pub enum Command {
     LeaseGrant {
         id: LeaseId,
         ttl: i64,
-        /// The shortest TTL that the proposing member grants, in seconds. etcd and earlier releases write none.
+        /// The shortest TTL that the proposing member grants, in seconds. `None` in entries written by etcd or by
+        /// earlier releases of detcd.
         ttl_min: Option<i64>,
     },
     LeaseRevoke {

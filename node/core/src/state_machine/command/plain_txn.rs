@@ -89,8 +89,8 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
     Some(left)
 }
 
-/// Whether an encoded transaction has nothing but compares and ranges. An unknown field may hide a write, so it counts
-/// as one.
+/// Whether an encoded transaction contains only compares and range reads. Returns false if there is an unknown field,
+/// because that field could be a write.
 pub fn has_only_ranges(mut txn: &[u8]) -> bool {
     while !txn.is_empty() {
         match wire::take_delimited(&mut txn) {
@@ -254,12 +254,12 @@ fn only_field(mut message: &[u8]) -> Option<(u32, &[u8])> {
     wire::take_delimited(&mut message).filter(|_| message.is_empty())
 }
 
-/// Decodes a part of `whole`, unless it has unknown fields.
+/// Decodes `part`, which must be a slice of `whole`. Returns `None` if it is malformed or has unknown fields.
 fn decode_plain<M: Message + Default>(whole: &Bytes, part: &[u8]) -> Option<M> {
     M::decode(whole.slice_ref(part)).ok().filter(|message| message.encoded_len() == part.len())
 }
 
-/// The lengths of the three lists of a transaction.
+/// Counts the elements in the `compare`, `success` and `failure` lists of an encoded transaction.
 fn count_fields(mut message: &[u8]) -> [usize; 3] {
     let mut counts = [0; 3];
     while let Some((number @ pb::TxnRequest::COMPARE..=pb::TxnRequest::FAILURE, _)) = wire::take_delimited(&mut message)

@@ -101,7 +101,8 @@ impl<T: Operand> Column<T> {
         self.greatest.push((batch, greatest));
     }
 
-    /// Whether the field of every key from `first_batch` on stands in `relation` to `operand`. That batch must exist.
+    /// Whether the compare `field <relation> operand` holds for every key in `first_batch` and all later batches.
+    /// `first_batch` must exist.
     pub fn all_have(&self, relation: Relation, operand: T, first_batch: u32) -> bool {
         let of = |extremes: &[(u32, T)]| extremes[extremes.partition_point(|(batch, _)| *batch < first_batch)].1;
         match relation {

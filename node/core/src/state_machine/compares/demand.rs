@@ -25,7 +25,7 @@ impl Field {
     }
 }
 
-/// A compare without its range. `V` stands for the bytes of a value.
+/// The condition of a compare, without its key range. `V` is the type that represents the operand of a value compare.
 #[derive(Debug, Clone, Copy)]
 pub enum Demand<V> {
     Number(Field, Relation, i64),

@@ -1,7 +1,7 @@
-//! Decides the compares of a transaction.
+//! Evaluates the compares of a transaction.
 //!
-//! Later log entries wait for the decision, and a nested transaction may have 200,000 compares, or compare all keys
-//! thousands of times. So unless there are only a few compares, all of them are decided together, in the order of keys.
+//! Later log entries wait for the result, and a nested transaction may have 200,000 compares, or compare all keys
+//! thousands of times. So unless there are only a few compares, all of them are evaluated together, in key order.
 mod column;
 mod demand;
 mod ranges;
@@ -15,7 +15,7 @@ use self::{
 use super::command::{Compare, Txn};
 use crate::mvcc::{KeyList, RangeEnd, Store};
 
-/// Up to this many compares are decided one by one, unless several of them cover ranges.
+/// Up to this many compares are evaluated one by one, unless several of them cover ranges.
 const SINGLY_MAX: usize = 32;
 
 pub(super) struct Compares<'a> {
@@ -26,7 +26,7 @@ pub(super) struct Compares<'a> {
 }
 
 impl<'a> Compares<'a> {
-    /// Prepares for the compares of the transaction, and of all that are nested in it.
+    /// Prepares to evaluate the compares of `txn` and of all its nested transactions.
     pub fn of(store: &'a Store, txn: &'a Txn) -> Compares<'a> {
         let mut count = 0;
         txn.for_each_txn(&mut |txn| count += txn.compare.len());
@@ -66,7 +66,7 @@ fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bo
     decided
 }
 
-/// Compares that are decided together.
+/// Compares that are evaluated together.
 #[derive(Default)]
 struct CompareList {
     keys: KeyList,
@@ -79,8 +79,7 @@ struct CompareList {
 }
 
 impl CompareList {
-    /// Allocates the lists in advance, because a growing list touches twice the memory, and the kernel is slow to
-    /// provide it.
+    /// Preallocates the lists. A growing `Vec` would touch twice as much memory, and page faults are slow.
     fn with_capacity(compares: usize) -> CompareList {
         CompareList {
             of_keys: Vec::with_capacity(compares),
@@ -103,7 +102,7 @@ impl CompareList {
         }
     }
 
-    /// Returns the transaction of each compare that does not hold.
+    /// Evaluates all compares. For each one that fails, returns the id of its transaction.
     fn decide(mut self, store: &Store) -> Vec<u32> {
         let mut stored = store.get_ascending();
         for (key, Case { demand, txn }) in self.keys.sorted().with(&self.of_keys) {

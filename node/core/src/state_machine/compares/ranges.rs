@@ -1,4 +1,4 @@
-//! Decides many compares over ranges while reading each key only once.
+//! Evaluates many compares over ranges while reading each key only once.
 //!
 //! A single pass visits the starts and ends of all ranges (the borders) in key order, and reads the keys between them.
 //! Each field has a column, which takes these keys in batches. A batch ends at each border of a compare on that field.
@@ -57,7 +57,7 @@ impl RangeCompares {
         self.cases.push(case);
     }
 
-    /// Adds the transaction of each compare that does not hold to `failed`.
+    /// Evaluates all range compares. For each one that fails, adds the id of its transaction to `failed`.
     pub fn decide(&self, store: &Store, values: &KeyList, failed: &mut Vec<u32>) {
         let demand_of = |case: &Case| case.demand.map(|at| values.get(at));
         let mut pass = Pass::new(store, self.cases.iter().map(demand_of));

@@ -1,5 +1,5 @@
-//! The commands `auth`, `user` and `role`. etcd's are `auth_command.go`, `user_command.go` and `role_command.go` in
-//! `etcdctl/ctlv3/command`.
+//! The commands `auth`, `user` and `role`. etcd's counterparts are `auth_command.go`, `user_command.go` and
+//! `role_command.go` in `etcdctl/ctlv3/command`.
 use bytes::Bytes;
 use detcd_node::proto::{
     authpb::{Permission, UserAddOptions, permission::Type},
@@ -262,7 +262,7 @@ fn range(args: &Args, key: &Bytes, end: Option<&Bytes>) -> Result<(Bytes, Bytes)
         (None, false, true) => Ok(kv::from_key(key)),
         (Some(_), true, _) => wrong("unexpected endkey argument with --prefix flag"),
         (Some(_), _, true) => wrong("unexpected endkey argument with --from-key flag"),
-        // As in etcd, an empty key without a flag means only the smallest key.
+        // As in etcd, an empty key without `--prefix` or `--from-key` stands for the single key `\0`.
         (_, false, false) if key.is_empty() => Ok((kv::from_key(key).0, Bytes::new())),
         (end, false, false) => Ok((key.clone(), end.cloned().unwrap_or_default())),
     }

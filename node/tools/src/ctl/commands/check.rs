@@ -1,5 +1,5 @@
 //! `check perf` and `check datascale`: write keys under a prefix, judge the cluster by etcd's limits, and delete the
-//! keys again. etcd's are in `etcdctl/ctlv3/command/check.go`.
+//! keys again. etcd's counterparts are in `etcdctl/ctlv3/command/check.go`.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -184,7 +184,7 @@ impl Check<'_> {
     async fn write(&self, load: &Load) -> Result<Results> {
         let options = &self.client.options;
         let mut clients = Vec::new();
-        // Connect a few clients at a time, because each log-in takes a member a long time.
+        // Connect a few clients at a time, because each log-in is expensive for the server.
         for numbers in Vec::from_iter(0..self.size.clients).chunks(4) {
             let endpoint = |number: &usize| &options.endpoints[number % options.endpoints.len()];
             clients
@@ -250,7 +250,7 @@ impl Check<'_> {
 }
 
 impl Results {
-    /// Whether there were no errors. Prints any that there were.
+    /// Prints the errors, if any. Returns true if there were none.
     fn has_no_errors(&self) -> Result<bool> {
         if !self.errors.is_empty() {
             say("FAIL: too many errors")?;

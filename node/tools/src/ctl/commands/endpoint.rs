@@ -1,4 +1,4 @@
-//! `endpoint` and `defrag`: commands that go to each of the endpoints. etcd's are `ep_command.go` and
+//! `endpoint` and `defrag`: commands that go to each of the endpoints. etcd's counterparts are `ep_command.go` and
 //! `defrag_command.go` in `etcdctl/ctlv3/command`.
 use std::time::Instant;
 

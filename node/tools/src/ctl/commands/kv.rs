@@ -1,4 +1,4 @@
-//! `get`, `put` and `del`. A transaction has the same requests and prints the same answers. etcd's are
+//! `get`, `put` and `del`. `txn` reuses this module's code to build requests and print answers. etcd's counterparts are
 //! `get_command.go`, `put_command.go` and `del_command.go` in `etcdctl/ctlv3/command`.
 use std::{io::Read, time::Duration};
 

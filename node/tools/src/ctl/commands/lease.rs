@@ -1,4 +1,4 @@
-//! `lease`, and the renewal of a lease for as long as it lives. etcd's command is in
+//! The `lease` command, and the loop that keeps a lease alive. etcd's command is in
 //! `etcdctl/ctlv3/command/lease_command.go`.
 use std::time::Duration;
 

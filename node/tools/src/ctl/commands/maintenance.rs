@@ -1,5 +1,5 @@
-//! The commands `compaction`, `alarm` and `downgrade`. etcd's are `compaction_command.go`, `alarm_command.go` and
-//! `downgrade_command.go` in `etcdctl/ctlv3/command`.
+//! The commands `compaction`, `alarm` and `downgrade`. etcd's counterparts are `compaction_command.go`,
+//! `alarm_command.go` and `downgrade_command.go` in `etcdctl/ctlv3/command`.
 use detcd_node::proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, CompactionRequest, DowngradeRequest, alarm_request::AlarmAction,
     downgrade_request::DowngradeAction,

@@ -1,4 +1,4 @@
-//! The commands `member` and `move-leader`. etcd's are `member_command.go` and `move_leader_command.go` in
+//! The commands `member` and `move-leader`. etcd's counterparts are `member_command.go` and `move_leader_command.go` in
 //! `etcdctl/ctlv3/command`.
 use detcd_node::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,

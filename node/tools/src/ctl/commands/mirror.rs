@@ -1,4 +1,4 @@
-//! `make-mirror`: copies keys to another cluster, and then each change of them. etcd's command is in
+//! `make-mirror`: copies keys to another cluster, and then keeps copying their changes. etcd's command is in
 //! `etcdctl/ctlv3/command/make_mirror_command.go`.
 use std::{cell::Cell, time::Duration};
 
@@ -105,8 +105,8 @@ impl Mirror {
         }
     }
 
-    /// Copies changes from revision `first` on. The changes of one revision are written in one transaction, as far as
-    /// they fit.
+    /// Copies changes from revision `first` on. The changes of one revision are written in one transaction, or in
+    /// several if there are more than `writes_max` changes.
     async fn copy_changes(&self, first: i64, writes_max: usize) -> Result<()> {
         let mut watcher = Watcher::of(&self.source, kv::with_prefix(&self.prefix), first);
         watcher.begin(self.source.deadline()).await?;

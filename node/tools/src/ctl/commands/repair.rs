@@ -37,8 +37,8 @@ pub const REPAIR: Command = command(
 )
 .with(&[flag("wait", Kind::Duration, "10m", "how long to wait for the end of the repair")]);
 
-/// The shortest timeout for a comparison. It is long because members read all their data, and wait for those that are
-/// down.
+/// The minimum timeout for comparing the members' data. It is long, because each member reads all its data and the
+/// comparison waits for members that are down.
 const COMPARISON_TIME: Duration = Duration::from_secs(60);
 /// The longest pause between two comparisons of the members' data. The pause doubles until it reaches this value.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -46,7 +46,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 async fn call(client: &Client, path: &'static str, request: &impl Message, retry: Retry) -> Result<Comparison> {
     let mut endpoints_left = client.options.endpoints.len();
     loop {
-        // First find a member that answers, for which the usual timeout is enough.
+        // First make a cheap call with the usual, shorter timeout, to find a member that responds.
         client.call(&AlarmRequest::default()).await?;
         let deadline = client.deadline().max(Instant::now() + COMPARISON_TIME);
         endpoints_left -= 1;

@@ -1,5 +1,5 @@
-//! `snapshot save`. A file gets its name only when it is whole, checked and durable. etcd's command is in
-//! `etcdctl/ctlv3/command/snapshot_command.go`.
+//! `snapshot save`. The file is renamed to its final name only once it is complete, verified and durable. etcd's
+//! command is in `etcdctl/ctlv3/command/snapshot_command.go`.
 use std::io::Write;
 
 use detcd_node::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};

@@ -85,7 +85,7 @@ fn request(line: &[u8]) -> Result<RequestOp> {
     let args = Args::parse(&REQUESTS, "etcdctl", &words).map_err(|error| invalid("request").advise(error.text))?;
     let request = match args.command().name {
         "get" => Request::RequestRange(kv::range_request(&args)?),
-        // The value cannot come from standard input, because the transaction does.
+        // The value cannot be read from standard input, because the transaction itself is read from there.
         "put" if args.words.len() < 2 && !args.switch("ignore-value") => {
             return Err(Error::bad_arguments(kv::PUT_LACKS_VALUE).advise(r#"put needs a value; an empty one is """#));
         }

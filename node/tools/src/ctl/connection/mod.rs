@@ -86,7 +86,7 @@ impl<'a> Place<'a> {
         let stream: Io = match (self.socket, self.address.rsplit_once(':')) {
             (Some(path), _) => Box::new(UnixStream::connect(path).await?),
             (None, Some(("", port))) => Box::new(tcp::connect(&format!("localhost:{port}")).await?),
-            // Many guides put even an IPv4 address in brackets.
+            // Strip brackets from any host, because many guides put even an IPv4 address in brackets.
             (None, Some((host, port))) if let Ok(port) = port.parse::<u16>() => {
                 Box::new(proxy::connect(host.trim_matches(['[', ']']), port).await?)
             }
