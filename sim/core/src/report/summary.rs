@@ -316,7 +316,7 @@ fn to_take_effect(scenario: &Scenario, run: &Run, name: &str) -> &'static str {
         Some(why) if why.contains("waits for") => "Change its `when`, add a fault that causes the event",
         Some(_) => "Change its `on` or its time",
         None if scenario.faults.iter().any(|entry| entry.name == name && entry.fault.process().is_some()) => {
-            "Let `process` match the command line of a process that runs at that time"
+            "Let `process` match a command line at that time, let the fault last longer (duration_ms)"
         }
         None => "Let it last longer (duration_ms)",
     }
