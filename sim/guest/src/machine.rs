@@ -6,7 +6,7 @@ use std::{
     fmt,
     hash::{Hash, Hasher},
     io,
-    net::{Ipv4Addr, SocketAddrV4},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -38,6 +38,10 @@ pub trait Machine {
 
     /// Opens a TCP connection from a port of this machine to another machine.
     fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+    /// Called when a TCP connection within the machine is refused. A program that was not given the members' addresses
+    /// often tries `127.0.0.1:2379`.
+    fn found_no_listener(&self, to: SocketAddr);
 
     /// Sends a UDP datagram to another machine. It may be lost or overtaken.
     ///

@@ -64,9 +64,9 @@ fn a_run_in_which_a_check_never_ran_is_undecided() {
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_run_in_which_no_program_reaches_a_member_is_undecided() {
     let never = "[[checks]]\nkind = 'never'\nline = 'wrong'";
-    let lost = program("a", &["print hello", "knock 10.0.0.1:2370", "sleep 99000"]);
+    let lost = program("a", &["print hello", "knock 127.0.0.1:2379", "sleep 99000"]);
     let report = Scenario::new(&format!("# the default acknowledged_min\n{lost}{never}")).run();
-    report.expect(2, &["0 calls were answered by a member", "a cannot connect to 10.0.0.1:2370: connection refused"]);
+    report.expect(2, &["0 calls were answered by a member", "a cannot connect to 127.0.0.1:2379: connection refused"]);
     Scenario::of_steps(&["sleep 99000"], never).run().expect(2, &["has seen no line"]);
 }
 

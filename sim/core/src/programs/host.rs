@@ -1,7 +1,7 @@
 //! Gives a guest the clocks and the network of its machine.
 use std::{
     io,
-    net::{Ipv4Addr, SocketAddrV4},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
@@ -100,6 +100,10 @@ impl Machine for Host {
             Ok(Connection::boxed(observed, to))
         };
         connect.boxed_local()
+    }
+
+    fn found_no_listener(&self, to: SocketAddr) {
+        self.calls.not_connected(to.to_string(), &io::ErrorKind::ConnectionRefused.into());
     }
 
     fn send(&self, Datagram { from, to, payload }: Datagram) -> io::Result<()> {

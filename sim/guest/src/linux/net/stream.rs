@@ -100,7 +100,10 @@ impl Socket {
             }
             _ => match self.network.receiver(from, to, self.kind).and_then(|listener| listener.admit(Name::Ip(to))) {
                 Some(accepted) => self.pair(&accepted),
-                None => self.fail(libc::ECONNREFUSED),
+                None => {
+                    self.network.machine.found_no_listener(to);
+                    self.fail(libc::ECONNREFUSED);
+                }
             },
         }
         Err(Errno(libc::EINPROGRESS))
