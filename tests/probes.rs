@@ -1,8 +1,9 @@
 //! Decides at build time which tests run, because a test can only be marked as ignored at build time.
 //!
-//! Each thing that this machine lacks sets a `cfg`, for `#[cfg_attr(no_curl, ignore = "...")]`. The `cfg` named `quick`
-//! leaves out the tests that take long or need etcd. It is set unless `DETCD_ALL_TESTS` is `true`, as under
-//! `cargo xtask test`. No `cfg` is set if `CI` is `true`: there a test that cannot run fails.
+//! A `cfg` is set for each tool or feature that this machine lacks. Tests use it as in
+//! `#[cfg_attr(no_curl, ignore = "...")]`. The `cfg` named `quick` leaves out the tests that take long or need etcd. It
+//! is set unless `DETCD_ALL_TESTS` is `true`, as under `cargo xtask test`. No `cfg` is set if `CI` is `true`: there a
+//! test that cannot run fails.
 use std::{
     env,
     fs::File,
@@ -37,7 +38,8 @@ pub fn set_cfgs() {
     }
 }
 
-/// CI does not call this, so its steps share one build of the tests, whether or not they set the variable.
+/// Returns whether `DETCD_ALL_TESTS` is `true`, and tells cargo to rebuild when the variable changes. This function is
+/// not called in CI, so all CI steps share one build of the tests, whether or not they set the variable.
 fn wants_all_tests() -> bool {
     println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
     env::var("DETCD_ALL_TESTS").as_deref() == Ok("true")

@@ -83,8 +83,8 @@ impl Cluster {
         Addresses { members: self.members.iter().map(|member| member.address.clone()).collect() }
     }
 
-    /// Ends the first member's process and restarts it on the same data. Returns how long it took to end, and how long
-    /// it then took to serve again.
+    /// Stops or kills the first member, and restarts it on the same data. Returns how long the old process took to
+    /// exit, and how long the new process then took to start serving.
     pub async fn restart(&mut self, end: End, environment: Environment) -> Result<(Duration, Duration), Failure> {
         self.check_running()?;
         self.environment = environment;
@@ -97,9 +97,11 @@ impl Cluster {
         Ok((ended - begun, ended.elapsed()))
     }
 
-    /// Adds a learner. Returns it together with the time that it needed to apply everything that the others had applied
-    /// when it started. Dropping the learner kills its process, which blocks the thread for some time, but does not
-    /// remove it from the cluster's membership.
+    /// Adds a learner. Returns the time that it needed to catch up, and the learner itself. It has caught up once it
+    /// reaches the applied index that the cluster had when the learner started.
+    ///
+    /// Dropping the learner kills its process, which blocks the thread for some time. It does not remove the learner
+    /// from the cluster's membership.
     pub async fn add_learner(&mut self) -> Result<(Duration, Member), Failure> {
         let mut first = Connection::open(&self.members[0].endpoint()).await?;
         let address = reserve(self.members.len())?;

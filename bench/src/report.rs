@@ -1,4 +1,4 @@
-//! Writes a comparison as Markdown: a table of medians, then one of all rounds.
+//! Writes a comparison as Markdown: a table of medians, followed by a table of all rounds.
 //!
 //! A ratio is the median of each round's ratio, because the speed of a machine can change between two rounds.
 //!
@@ -134,7 +134,8 @@ fn table_line(cells: impl Iterator<Item = String>) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// Returns the median ratio of two competitors' values, which are in the order of the rounds.
+/// Returns the median of the per-round ratios between two competitors. `first` and `other` have one value for each
+/// round.
 fn ratio(first: &[f64], other: &[f64]) -> String {
     let ratios: Vec<_> = first.iter().zip(other).map(|(first, other)| first / other).collect();
     // A change in memory can be negative, and then a ratio is meaningless.

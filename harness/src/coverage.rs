@@ -43,8 +43,8 @@ impl Kind {
 enum Identity {
     Name(Arc<str>),
     /// Identifies a check by the place of its call in the source code. `holds` and `in_time` use this, because they
-    /// create a new check at each call. Identifying those checks by name would not do, because the run may end before
-    /// the most recently named one has run.
+    /// create a new check at each call. If they were identified by name, a check with a new name could be created just
+    /// before the end of a run, and would be reported as never having run.
     Place(&'static Location<'static>),
 }
 
@@ -84,7 +84,7 @@ impl Coverage {
         self.0.lock().is_counting = true;
     }
 
-    /// Records that the simulator cannot go on, which is not a failure of the service.
+    /// Records why the simulator cannot continue the run. This does not count as a failure of the service under test.
     pub fn give_up(&self, why: String) {
         self.0.lock().obstacle = Some(why);
     }

@@ -47,8 +47,8 @@ fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
 }
 
-/// Returns the full path of the running test, which libtest gives to its thread as a name. A test without libtest's
-/// harness runs in the thread `main`, and has no name.
+/// Returns the full path of the running test, which libtest uses as the name of the test's thread. Returns `None` for a
+/// test without libtest's harness, which runs in the thread `main`.
 pub fn test_name() -> Option<String> {
     thread::current().name().filter(|name| *name != "main").map(str::to_owned)
 }
@@ -87,7 +87,8 @@ impl fmt::Display for Replay {
     }
 }
 
-/// Returns libtest's options. Without `--include-ignored`, the command would skip a test with `#[ignore]` and pass.
+/// Returns the libtest options for the replay command. If this process runs ignored tests, they include
+/// `--include-ignored`. Otherwise the command would skip a test with `#[ignore]` and pass.
 fn options() -> &'static [&'static str] {
     let runs_ignored = env::args_os().any(|argument| argument == "--ignored" || argument == "--include-ignored");
     if runs_ignored { &["--exact", "--include-ignored"] } else { &["--exact"] }

@@ -29,15 +29,15 @@ impl World {
     /// ```
     ///
     /// With a field such as `when = 'before fsync 2 after proposed'`, the fault begins at that event of a member. If
-    /// the fault would leave the cluster without a quorum, it waits up to five seconds for that to change, and is
-    /// otherwise not injected. Set `keep_quorum = false` to inject it anyway.
+    /// the fault would leave the cluster without a quorum, it is delayed until the cluster can tolerate it, and skipped
+    /// if that takes more than five seconds. Set `keep_quorum = false` to inject it anyway.
     ///
     /// # Panics
     /// It panics if the description of the fault is invalid.
     ///
     /// [`Test::scenario`]: crate::Test::scenario
     pub async fn inject(&self, fault: &str) {
-        // If the description is invalid, `Scenario::parse` reports the errors below.
+        // A syntax error is ignored here, because the call of `Scenario::parse` below reports it.
         let fields = format!("fault = {{ {fault} }}").parse::<toml::Table>().unwrap_or_default();
         let has = |field| fields.get("fault").is_some_and(|fault| fault.get(field).is_some());
         let has_time = ["when", "at_ms", "every_ms"].into_iter().any(has);

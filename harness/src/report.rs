@@ -1,4 +1,5 @@
-//! This module writes the report of a run that has failed, or that proves nothing.
+//! This module writes the report of a run that has failed. It also reports on tests that prove nothing, because a check
+//! never ran or no fault was injected.
 use std::{
     env, fmt,
     path::{Path, PathBuf},
@@ -13,7 +14,8 @@ use crate::{
     shrink::{Attempt, Shrunk},
 };
 
-/// The report of a run that proves nothing shows this many of the programs' last events.
+/// If a test proves nothing, for example because a check never ran, its report shows this many of the programs' last
+/// events.
 const NOTES_SHOWN: usize = 8;
 
 /// A `Failure` describes the first run that failed. Its `Display` output is the whole report.
@@ -64,7 +66,8 @@ pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
     Failure { seed, why, repeats: rerun.is_same, report }
 }
 
-/// Describes what the programs did last in a run that proves nothing, and saves the page of that run.
+/// Describes what the programs did last in a run, and saves the run's HTML page. This is used when a test proves
+/// nothing, for example because a check never ran.
 pub fn last_steps(attempt: &Attempt, problem: &str) -> String {
     let history = &attempt.run.history;
     let lines = report::event_lines(history).zip(history);

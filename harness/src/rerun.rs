@@ -33,8 +33,8 @@ const END: &str = "\ndetcd-test: the trace ends\n";
 const ROUNDS_MAX: usize = 5;
 /// The time limit for repeating a failed run. No further repetition begins once it has passed.
 const ROUNDS_TIME: Duration = Duration::from_secs(2);
-/// The time limit of the process that repeats the run is the time that the test has taken so far, plus this. The limit
-/// is needed because that process may wait for something that this process holds, such as a file lock.
+/// The child process that repeats a run may take as long as the test has taken so far, plus this extra time. It needs a
+/// time limit because it may wait for something that its parent holds, such as a file lock.
 const EXTRA_TIME: Duration = Duration::from_secs(60);
 
 const CAUSES: &str = "\
@@ -88,7 +88,8 @@ impl Call {
     /// test ends by unwinding, so that it can clean up.
     pub fn hand_over(self, run: &Run) {
         if env::var(RERUN).is_ok_and(|number| number == self.number.to_string()) {
-            // `print!` would be captured. An error means that the other process has stopped waiting.
+            // Write to stdout directly, because libtest would capture `print!`. An error only means that the parent
+            // process has stopped waiting.
             let _ = write!(io::stdout().lock(), "{BEGIN}{}{END}", trace(run));
             resume_unwind(Box::new("the run has been repeated"));
         }

@@ -77,8 +77,9 @@ struct Running<'a, T> {
     bridge: Arc<Bridge>,
 }
 
-/// Ends the program as a kernel ends a process, by closing its connections first. Tokio would drop the tasks, and their
-/// connections with them, in an order that depends on everything that the test process has done before.
+/// Ends the program as a kernel ends a process, by closing its connections first. If this were left to tokio, it would
+/// close them as it drops the tasks. That order is not deterministic, because it depends on everything that the test
+/// process has done before.
 impl<T> Drop for Running<'_, T> {
     fn drop(&mut self) {
         let connections = mem::take(&mut *self.bridge.connections.lock());

@@ -196,10 +196,11 @@ impl Test {
         }
         let problems = [idle_checks(&coverage.idle(&self.checks), &seeds), unseen.and_then(UnseenFaults::problem)];
         let problem = problems.into_iter().flatten().reduce(|checks, faults| format!("{checks}\n{faults}"))?;
-        // A single run that the environment has selected may well lack a check or a fault that the other runs have.
+        // Only warn if an environment variable has selected a single run. The missing check or fault may well occur
+        // with the test's other seeds.
         if is_repro || (seeds.start() == seeds.end() && seeds != self.seeds) {
             let name = environment::test_name().unwrap_or("the test".to_owned());
-            // `eprintln!` is not shown for a test that passes.
+            // Write to stderr directly, because libtest hides the output of `eprintln!` if the test passes.
             let _ = writeln!(io::stderr(), "warning: {name} passes, but this run alone proves little: {problem}");
             return None;
         }

@@ -1,14 +1,14 @@
 //! Fails a run whose program starts a thread.
 //!
 //! Simulated time does not wait for another thread, so the test could end, and pass, before that thread has done its
-//! work. Whether it does would depend on the speed of the machine. Refusing the thread gives the same verdict in every
-//! run.
+//! work. The result would depend on the speed of the machine. Refusing the thread gives the same verdict in every run.
 use std::{cell::Cell, thread};
 
 const WHY: &str = "Simulated time does not wait for that thread, so the test could pass before the work is done";
 
 thread_local! {
-    // The value must not need a destructor, because a thread may start another one while it exits.
+    // Whether this thread is forbidden to start threads. The type must have no destructor, so that the value can still
+    // be read if the thread starts another thread while it exits.
     static ARE_REFUSED: Cell<bool> = const { Cell::new(false) };
 }
 

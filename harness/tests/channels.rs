@@ -17,7 +17,7 @@ fn test() -> Test {
     Test::default().seeds(1..=3)
 }
 
-/// Tries again until a member answers.
+/// Puts a key, and retries until a member answers.
 async fn put(world: &World) {
     let mut client = KvClient::new(world.network().channel());
     while client.put(PutRequest { key: "a".into(), ..Default::default() }).await.is_err() {
@@ -25,13 +25,13 @@ async fn put(world: &World) {
     }
 }
 
-/// Returns the id of the member that answers.
+/// Reads a key, and returns the id of the member that has answered.
 async fn get(channel: &BalancedChannel) -> Result<u64, Status> {
     let request = RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
     Ok(KvClient::new(channel.clone()).range(request).await?.into_inner().header.unwrap().member_id)
 }
 
-/// Waits until the cluster serves, and the client has its connections.
+/// Returns a channel with these settings, after waiting until the cluster serves and the channel has connected.
 async fn connect(world: &World, settings: ClientSettings) -> BalancedChannel {
     put(world).await;
     let channel = world.network().channel_with(settings);
@@ -41,7 +41,7 @@ async fn connect(world: &World, settings: ClientSettings) -> BalancedChannel {
     channel
 }
 
-/// Watches the changes after the first put. Also returns the id of the member.
+/// Opens a watch for the changes after the first put. Returns its stream and the id of the member that serves it.
 async fn watch(channel: &BalancedChannel) -> (Streaming<WatchResponse>, u64) {
     let create = WatchCreateRequest { key: "a".into(), start_revision: 3, ..Default::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 
 type Client = KvClient<Channel>;
 
-/// Tries again until a member answers.
+/// Puts a key, and retries until a member answers.
 async fn put(client: &mut Client, key: &str, value: &str) {
     let request = PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
     while !matches!(timeout(Duration::from_secs(3), client.put(request.clone())).await, Ok(Ok(_))) {
@@ -86,7 +86,7 @@ fn members_keep_what_they_confirmed() {
     });
 }
 
-/// Writes a line for each second.
+/// Writes an increasing counter to the key `seconds`, once a second.
 async fn count(network: Network) {
     let mut client = Client::new(network.channel());
     for seconds in 0_u32.. {
@@ -331,14 +331,15 @@ fn a_lease_is_ended_although_the_answer_is_lost() {
         while world.leader().unwrap().name() == "n1" {
             world.change_leader().await;
         }
-        // The test's first connection goes to n1, a follower. It forwards the revoke to the leader, and is killed
+        // The test's first connection goes to n1, a follower. n1 forwards the revoke to the leader, and is killed
         // before it can answer.
         let fault = world.inject("kind = 'kill', on = 'n1', when = 'persist_started', duration_ms = 5_000");
         futures::join!(fault, world.end_lease(lease));
     });
 }
 
-/// Tokio drops the tasks of a program in an order that depends on their ids, which all runs of a process share.
+/// Tokio drops a program's tasks in an order that depends on their ids. The ids come from a process-wide counter, so
+/// earlier runs in the same process change that order.
 #[test]
 fn a_seed_gives_the_same_run_whatever_the_process_has_run_before() {
     let hash = |before: u64| {

@@ -1,4 +1,5 @@
-//! The tests of the library, as one program, because each program would be linked separately.
+//! All integration tests of the library are in this one binary, because each additional binary would have to be linked
+//! separately.
 mod channels;
 mod checks;
 mod cluster;

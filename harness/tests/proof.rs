@@ -162,7 +162,8 @@ fn a_run_that_the_environment_picks_only_warns() {
     assert!(output.status.success() && warning.contains("proves little: these checks never ran"), "{warning}");
 }
 
-/// Fails the run after work that takes a second of real time, while five simulated ones pass in an instant.
+/// Starts a program that does one real second of blocking work and then fails the run. The test's five simulated
+/// seconds pass in an instant, so they are over before that work is done.
 async fn fail_after_blocking_work(world: World) {
     let own = world.clone();
     world.start("a", move |_| {

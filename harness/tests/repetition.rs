@@ -1,4 +1,4 @@
-//! A failure is run again before its command is printed.
+//! Tests that the library reruns a failed seed before it prints the command that reproduces the failure.
 use std::{
     env,
     future::ready,
@@ -56,7 +56,7 @@ fn a_select_without_biased_takes_other_branches_when_its_seed_runs_alone() {
 }
 
 /// The failure depends on state that earlier seeds have left in the process. Only a repetition in a new process reveals
-/// this, because one in the same process would fail again.
+/// this, because a repetition in the same process would fail again.
 #[test]
 fn state_from_earlier_seeds_is_noticed() {
     static RUNS: AtomicU32 = AtomicU32::new(0);

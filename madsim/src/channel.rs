@@ -1,7 +1,7 @@
 //! This gRPC channel runs on madsim. Tonic's own channel cannot, because it needs tokio's tasks, timers and sockets.
 //!
-//! Each call goes to a random endpoint, or to the next one that accepts a connection. No call is sent twice.
-//! There are no timeouts and no pings.
+//! Each call goes to a random endpoint, or, if that endpoint cannot be reached, to the next one that accepts a
+//! connection. No call is sent twice. There are no timeouts and no pings.
 use std::sync::Arc;
 
 use http::{Request, Response, Uri};

@@ -59,7 +59,8 @@ impl Threads for Machine {
     }
 }
 
-/// Events are dropped, because only checkers read them and madsim has none.
+/// The member's events are discarded. Only the checkers of detcd's own simulator read them, and those do not run under
+/// madsim.
 impl Probe for Machine {
     fn note(&self, _: NodeEvent) {}
 }

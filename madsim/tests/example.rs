@@ -53,7 +53,7 @@ async fn story(cluster: Cluster) -> Result<Outcome, Error> {
     let waiting = madsim::task::spawn(lock(follower.clone()));
     sleep(Duration::from_secs(1)).await;
 
-    // The others elect a leader. The watch goes on, and the lock keeps its holder.
+    // Kill the leader. The other members elect a new one, the watch continues, and the lock keeps its holder.
     madsim.kill(cluster.nodes[leader]);
     assert_eq!(read(&mut client).await.unwrap(), "one");
     let second_revision = client.put("job", "two", None).await?.header().unwrap().revision();
@@ -87,7 +87,7 @@ async fn connect(endpoints: &[impl AsRef<str>]) -> Result<Client, Error> {
     Client::from_channel(Channel::Custom(channel(endpoints)), None).await
 }
 
-/// Waits until every member serves, and returns the leader's place in the cluster.
+/// Waits until every member serves, and returns the leader's index in `cluster.endpoints`.
 async fn find_leader(cluster: &Cluster) -> Result<usize, Error> {
     let mut leader = None;
     for (at, endpoint) in cluster.endpoints.iter().enumerate() {

@@ -8,8 +8,8 @@ use std::{
 
 const FINDS_ETCD: &str = concat!("ReferenceEtcd::", "find()");
 
-/// A function in the tests' source, with its attributes. Its end is easy to find, because rustfmt aligns the closing
-/// brace with its first word.
+/// A function in the tests' source, with its attributes. The function's end is easy to find, because rustfmt indents
+/// the closing brace like the function's first line.
 struct Function {
     file: PathBuf,
     name: String,

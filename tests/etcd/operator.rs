@@ -175,7 +175,8 @@ impl Tasks<'_> {
         let added = self.add(new_member);
         self.run_and_record(&[1], "member list");
         self.run_and_record(&[1], "member list -w table");
-        // etcd rejects a second member while the first has not started, because the quorum could be lost.
+        // etcd refuses to add another member until the member that was just added has started, because the quorum could
+        // be lost.
         self.run_and_record(&[0], "member add m4 --peer-urls=https://127.0.0.1:1");
         let joining: Vec<_> = added.lines().filter_map(|line| line.split_once('=')).collect();
         assert_eq!(joining.len(), 4, "{added}");
@@ -202,7 +203,7 @@ impl Tasks<'_> {
         let id = printed.strip_prefix("Member").and_then(|rest| rest.split("added").next()).map(str::trim);
         let id = id.and_then(|id| u64::from_str_radix(id, 16).ok());
         self.added = Some(id.unwrap_or_else(|| panic!("no member was added: {output:?}")));
-        // Members are listed by id, and the new one's id differs between the servers.
+        // Sort the members by name. etcdctl lists them by id, and the new member's id differs between the two servers.
         output.stdout = output.stdout.lines().map(|line| sort_members(line) + "\n").collect();
         self.record(&words, output);
         printed
@@ -277,8 +278,8 @@ impl Tasks<'_> {
         hash
     }
 
-    /// Runs `snapshot status` of both releases on the file. The output is compared with the output for the other
-    /// server's file, and here with what detcd reads from the file.
+    /// Runs `snapshot status` of etcd 3.5 and 3.6 on the file, and checks that the output matches what detcd reads from
+    /// the file. Also records the output for the later comparison between the two servers.
     fn snapshot_status(&mut self, file: &Path, hash: u32, expected: impl Fn(Ctl) -> (Revision, u64)) {
         let words = ["snapshot", "status", file.to_str().expect("UTF-8"), "-w", "table"];
         for ctl in [Ctl::V35, Ctl::V36] {
@@ -315,8 +316,8 @@ impl Tasks<'_> {
         (cluster, address.client.into())
     }
 
-    /// Checks that every member rejects all commands of clients without a certificate, with one of another authority,
-    /// or without TLS.
+    /// Checks that every member rejects all commands from three kinds of clients: those without a certificate, those
+    /// with a certificate from another authority, and those without TLS.
     fn check_invalid_clients(&mut self) {
         let clients = [
             ("no certificate", self.certificates.ctl_flags(None), "https"),

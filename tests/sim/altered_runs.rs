@@ -1,4 +1,5 @@
-//! The checkers notice if one field of one answer is changed in the history of a real run, or one write of a member.
+//! These tests take the history of a real run, and alter either one field of a response or one write of a member. The
+//! checkers must notice the change.
 use std::{sync::LazyLock, time::Duration};
 
 use detcd_history::{Alarm, AlarmKind, Answer, Body, Event, Maintenance, Outcome, Request, Stamped};

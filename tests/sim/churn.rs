@@ -1,4 +1,5 @@
-//! A cluster whose members are replaced for four days does not grow. (`cargo sim churn` simulates a month.)
+//! Tests that a cluster's state does not grow while its members are replaced again and again for four simulated days.
+//! (`cargo sim churn` simulates a month.)
 use std::process::Command;
 
 use detcd_tests::support::binaries::simulator;

@@ -281,8 +281,8 @@ fn a_sweep_stops_at_the_first_violation() {
 #[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");
-    // The copy is made by `cp`, because children of other tests would inherit a file that this process writes, and a
-    // file that is open for writing cannot be run.
+    // Let `cp` make the copy. If this process wrote the file, child processes of other tests could inherit the open
+    // descriptor, and Linux refuses to execute a file that is open for writing (`ETXTBSY`).
     let copied = Command::new("cp").arg(simulator()).arg(&program).status();
     assert!(copied.expect("cp starts").success());
     let mut sweep = Command::new(&program);
@@ -302,7 +302,7 @@ fn folder(name: &str) -> PathBuf {
     folder
 }
 
-/// Writes a scenario whose runs are short and hold, into a folder with this name. Returns the path of the file.
+/// Writes a short scenario, whose runs have no violations, into a folder with this name. Returns the path of the file.
 fn short_scenario(name: &str) -> String {
     let file = folder(name).join("short.toml");
     fs::write(&file, "claim = 'Any.'\nrun_ms = 2_000\nworkload.ops_per_second = 2").expect("it can be written");
@@ -330,7 +330,7 @@ fn a_sweep_resumes_after_an_incomplete_row() {
     assert_eq!((three.lines().count(), three.lines().filter(whole).count()), (3, 2), "{three}");
 }
 
-/// The command of `deploy/kubernetes/sweep.yaml` runs as two processes at the same time.
+/// Runs the command from `deploy/kubernetes/sweep.yaml` in two parallel processes, each with one part of the sweep.
 #[test]
 fn the_parts_of_a_sweep_make_one_report() {
     let (root, results) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), folder("parts"));
@@ -359,7 +359,7 @@ fn the_parts_of_a_sweep_make_one_report() {
     assert!(text(&results.join("junit.xml")).contains("failures=\"1\""));
 }
 
-/// Follows the whole way from a sweep to the cause, as `docs/guides/debugging.md` shows it.
+/// Follows the steps of `docs/guides/debugging.md`, from a failure in a sweep to its cause.
 #[test]
 #[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
 fn a_sweep_leads_to_the_cause() {

@@ -1,5 +1,5 @@
-//! The fast world finds every injected bug that lies in the core or in its storage, and its storms reach the rare
-//! cases.
+//! Tests the fast world, the simulator's lightweight mode. It must find every injected bug in the core or its storage,
+//! and its scenarios (called storms) must reach the rare cases.
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
     collections::BTreeMap,
@@ -21,8 +21,8 @@ use detcd_tests::support::binaries::simulator;
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
-/// Returns the scenario that finds this bug. `None` if it is a bug of the network, of the driver, of a service, or of
-/// the simulator.
+/// Returns the scenario that finds this injected bug. Returns `None` if the bug is injected into the network, the
+/// driver, a service or the simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
         DeafMember | SecondCluster | IgnoredPreview | WrongPreview => None,
@@ -172,7 +172,7 @@ fn storms_break_no_promise_and_reach_the_rare_cases() {
 #[derive(Default)]
 struct Cases {
     seen: Vec<&'static str>,
-    /// For each node, its member and the last index that it has appended.
+    /// For each node, its member id and the index of the last entry that it has appended.
     nodes: BTreeMap<usize, (u64, u64)>,
     leader: u64,
     /// The index of the latest conf change, and the voters and learners after it.

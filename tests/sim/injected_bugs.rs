@@ -1,5 +1,6 @@
-//! Every injected bug is found, and every checker finds one: within 100 seeds of the scenarios in [`DETECTIONS`]. The
-//! runs are processes of the simulator's own program, as in a sweep.
+//! Tests that every injected bug is found, and that every checker finds at least one injected bug. Both must happen
+//! within 100 seeds of the scenarios in [`DETECTIONS`]. As in a sweep, the runs are processes of the simulator's
+//! binary.
 use std::process::Command;
 
 use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
@@ -19,8 +20,8 @@ fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) 
             let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
             let why = row["why"].as_array().expect("a list of reasons");
             let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
-            // The bug can also show earlier, as a wrong TTL, if a client asks for it before the lease expires. Such a
-            // report has a different message, so it is skipped.
+            // The bug `ignored-renewal` can also show earlier, if a client asks for the TTL before the lease expires
+            // and gets a wrong value. That violation has a different message, so it is skipped.
             let is_early_sign = |why: &&str| bug == "ignored-renewal" && why.contains("time to live of lease");
             if let Some(why) = why.next().filter(|why| !is_early_sign(why)) {
                 assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");

@@ -1,4 +1,4 @@
-//! Scenarios as people type them: names and claims are any text, and files lie in any folder.
+//! Tests that a scenario may have arbitrary text in its names and its claim, and that its file may be in any folder.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -34,7 +34,7 @@ fn folder_with(test: &str, scenario: &str) -> PathBuf {
 
 /// Runs the command, and returns its exit code and everything that it has printed.
 fn output(folder: &Path, command: &mut Command) -> (Option<i32>, String) {
-    // Without this variable, printed commands name the program and not `cargo sim`.
+    // Remove `CARGO`, so that the commands that the simulator prints begin with `detcd-sim` instead of `cargo sim`.
     let output = command.current_dir(folder).env_remove("CARGO").output().expect("it starts");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
@@ -48,7 +48,7 @@ fn summary(folder: &Path, args: &[&str]) -> Value {
     serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap_or_else(|_| panic!("{text}"))
 }
 
-/// Pastes the command that a report names into a shell.
+/// Runs the replay command from a report in a shell, as if a user had pasted it.
 fn paste_replay(folder: &Path, report: &str) -> (Option<i32>, String) {
     let arguments = report.lines().find_map(|line| line.strip_prefix("replay    detcd-sim "));
     let script = format!("exec \"$0\" {} --no-save", arguments.unwrap_or_else(|| panic!("{report}")));

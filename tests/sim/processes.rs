@@ -43,7 +43,8 @@ impl TestCluster {
         self.cluster.time.sleep_until(self.cluster.time.now() + Duration::from_millis(ms)).await;
     }
 
-    /// Whether the process does anything within a second. That is long enough for its start, which reads the whole log.
+    /// Returns whether the process increments its counter within a second. A second is enough even if the process must
+    /// first start and read its whole log.
     async fn makes_progress(&self) -> bool {
         let before = self.count.load(Relaxed);
         self.wait(1_000).await;

@@ -1,8 +1,8 @@
 //! Tests `cargo sim replay` with the recordings that three real members wrote on another machine, when their leader
 //! panicked under load.
 //!
-//! The recordings of every released format must stay replayable. After you have raised `flight::FORMAT`, add those of
-//! the new format: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
+//! The recordings of every released format must stay replayable. After you have raised `flight::FORMAT`, add recordings
+//! in the new format: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,4 +1,4 @@
-//! `cargo sim serve`, as programs in other languages use it.
+//! Tests `cargo sim serve` in the way that programs in other languages use it.
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},

@@ -12,7 +12,8 @@ pub fn temp_dir() -> TempDir {
     tempfile::Builder::new().prefix("detcd-test-").tempdir().expect("a temporary directory")
 }
 
-/// Compiles a library that replaces functions of the C library in a process with `LD_PRELOAD`.
+/// Compiles the C code in `functions` into a shared library, which overrides libc functions when it is loaded with
+/// `LD_PRELOAD`.
 pub fn library(dir: &Path, functions: &str) -> PathBuf {
     let [source, library] = ["functions.c", "functions.so"].map(|name| dir.join(name));
     fs::write(&source, format!("#define _GNU_SOURCE\n#include <unistd.h>\n{functions}\n")).expect("a file");

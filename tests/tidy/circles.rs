@@ -40,8 +40,8 @@ pub struct Dependency<'a> {
     pub count: usize,
 }
 
-/// Returns the shortest cycle of each module that is in one, as a list of dependencies. A cycle that shares a
-/// dependency with a shorter one is left out, because breaking the shorter one may remove it too.
+/// For each module that is part of a cycle, returns its shortest cycle as a list of dependencies. A cycle is left out
+/// if it shares a dependency with a shorter cycle, because removing that dependency would break both.
 pub fn circles(tree: &Tree) -> Vec<Vec<Dependency<'_>>> {
     let roots = tree.below("", "Cargo.toml").flat_map(|manifest| modules::roots(tree, manifest));
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! Checks the Markdown files: links lead somewhere, lines are wrapped, the book lists every page, and the guarantees
-//! name checkers, scenarios and files that exist.
+//! Checks the Markdown files. Links must have a target, lines must be wrapped, and the book must list every page. The
+//! checkers, scenarios and files that the guarantees mention must exist.
 use super::{
     LINE_COLUMNS_MAX, Offence,
     functions::functions,
@@ -187,8 +187,8 @@ pub fn wrong_guarantees(tree: &Tree) -> Vec<Offence<'_>> {
     offences
 }
 
-/// Returns the stable names of all checkers, and where each is written: in a function `name`, or in a constant for
-/// names.
+/// Returns the stable name of each checker, with the file and line that define it. The names are the string literals in
+/// functions called `name` and in constants that match [`NAME_CONSTANT`].
 fn checker_names(tree: &Tree) -> BTreeMap<String, (&str, usize)> {
     let files = tree.below(CHECKERS, ".rs").filter(|file| !file.path.contains("/tests"));
     let names = files.flat_map(|file| {

@@ -177,7 +177,8 @@ fn targets(properties: Properties) -> &'static str {
 /// Renders a field under a heading of its own.
 fn entry(path: &str, table: &Value, name: &str) -> String {
     let description = text(&table["properties"][name]["description"]);
-    // The book's search does not split words at dots, so it needs the name without its path.
+    // Also show the field's name without its path. The book's search does not split words at dots, so it would not find
+    // the name otherwise.
     let short = if path.is_empty() { String::new() } else { format!("`{name}`: ") };
     format!("### `{path}{name}`\n\n*{short}{}*\n\n{description}\n\n", values(table, name))
 }

@@ -1,5 +1,5 @@
-//! Keeps this machine as busy as it was during an attack. A run beside this load shows how much of a slowdown comes
-//! from the lack of CPU time alone.
+//! Keeps this machine's CPUs as busy as they were during an attack. Measuring the servers under this artificial load
+//! shows how much of their slowdown comes from the lack of CPU time alone.
 use std::{
     hint,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -48,8 +48,8 @@ fn steer(cores: &[f64], burn: impl Fn(f64)) -> Result<(), Failure> {
     let (begun, mut before) = (Instant::now(), measure()?);
     let (mut own, mut wanted, mut busy) = (0.0, 0.0, 0.0);
     for (number, cores) in (1..).zip(cores) {
-        // Correct only half of the difference between the wanted and the measured load of the last `PART`, because the
-        // kernel counts CPU time coarsely, in tenths of a `PART`.
+        // Adjust this process's load by only half of the difference between the wanted and the measured load of the
+        // last `PART`. The measurement is imprecise, because the kernel counts CPU time in tenths of a `PART`.
         own = f64::max(own + (cores - wanted) + (wanted - busy) / 2.0, 0.0);
         burn(own);
         thread::sleep((PART * number).saturating_sub(begun.elapsed()));

@@ -31,8 +31,8 @@ use crate::client::{
 
 /// The prefix of the keys that the attacks read. `hostile` writes these keys beforehand.
 pub const BULK: &str = "bulk/";
-/// The id of a lease with many keys, which have the prefix `LEASED`. The id is small, so that many puts with it fit
-/// into one request.
+/// The id of a lease to which many keys with the prefix `LEASED` are attached. The id is small so that its encoding is
+/// short, which lets more puts fit into one request.
 pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
 /// The prefix of long keys.
@@ -217,8 +217,8 @@ pub fn largest_txn(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// Builds a transaction that compares and deletes the keys under [`LEASED`]. If `number` is even, its puts attach other
-/// keys to the lease. Otherwise they detach those keys.
+/// Builds a transaction that compares and deletes the keys under [`LEASED`], and also puts many short keys. If `number`
+/// is even, the puts attach the short keys to [`LEASE`]. If it is odd, they detach them.
 pub fn slowest_txn(number: u64) -> Call {
     fn frame(lease: i64) -> Bytes {
         let put = |_, key| Op::RequestPut(PutRequest { lease, prev_kv: lease == 0, ..short_put(key) });
@@ -322,8 +322,8 @@ pub fn many_deletions(_: u64) -> Call {
     Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(13, |_, key| Op::RequestDeleteRange(range(key))))).clone())
 }
 
-/// Builds a transaction that deletes keys and then puts them with `ignore_value`. etcd's check for duplicate keys lets
-/// it pass, because it overlooks a deletion whose range has no end.
+/// Builds a transaction that deletes keys and then puts them with `ignore_value`. The transaction passes etcd's check
+/// for duplicate keys, because that check overlooks the deletion of an open-ended range.
 pub fn kept_and_deleted(_: u64) -> Call {
     static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
         let mut txn = full_txn(16, |_, key| Op::RequestPut(PutRequest { ignore_value: true, ..short_put(key) }));
@@ -345,8 +345,8 @@ pub fn many_leases(number: u64) -> Call {
     Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
-/// Builds a nested transaction that is full of operations. `make` builds each operation from its position and a key
-/// number. The key numbers come in a shuffled order.
+/// Builds a nested transaction with `each` operations in every innermost transaction. `make` builds an operation from
+/// its position and a key number. The key numbers come in a shuffled order.
 fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
     nest(each, |lowest, at, key| lowest.success.push(op(make(at, key))))
 }
@@ -398,8 +398,8 @@ pub fn large_txn(number: u64) -> Call {
     Call::Txn(puts("txn", number, TXN_OPS))
 }
 
-/// Builds 64 nested transactions of 64 puts each, because a nested transaction may only use what its parent leaves of
-/// the limit on operations.
+/// Builds 64 nested transactions of 64 puts each. They cannot have 128 puts each, because the parent's 64 operations
+/// also count towards a nested transaction's limit of 128.
 pub fn nested_txn(_: u64) -> Call {
     let nested = (0..TXN_OPS as u64 / 2).map(|number| op(Op::RequestTxn(puts("nested", number, TXN_OPS / 2))));
     Call::Txn(TxnRequest { success: nested.collect(), ..Default::default() })

@@ -24,8 +24,8 @@ const TRIAL: u64 = 4_000;
 const TRIAL_LIFE: Duration = Duration::from_secs(5);
 /// The leases live this many times as long as granting them is expected to take, because the servers may slow down.
 const RESERVE: u32 = 2;
-/// The preparation ends this long before the leases expire. A TTL has whole seconds, so the first lease expires up to a
-/// second before the last one.
+/// The preparation ends this long before the leases expire. TTLs are whole numbers of seconds, so the first lease
+/// expires up to a second before the last one.
 const BEFORE: Duration = Duration::from_secs(3);
 const KEYS: &str = "expiring/";
 const POLL: Duration = Duration::from_millis(100);

@@ -100,8 +100,8 @@ pub enum Attack {
 }
 
 impl Attack {
-    /// All attacks, in the order in which they run. The order matters: the attacks at the end delete versions and keys
-    /// that earlier ones read, or leave millions of new ones behind.
+    /// All attacks, in the order in which they run. The order matters: the last attacks delete data that the earlier
+    /// attacks read, or leave millions of new versions and keys behind.
     pub const ALL: [Attack; 46] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,

@@ -1,6 +1,7 @@
 //! The attacks of `detcd-bench hostile` send requests that are valid, but very expensive for a careless server.
 //!
-//! Each attack runs in a process of its own, so that its clients do not delay those that are measured.
+//! Each attack runs in a process of its own, so that its clients do not delay the ordinary clients whose latency is
+//! measured.
 //!
 //! This module may use `client` and `measure`.
 pub mod burn;
@@ -416,7 +417,8 @@ impl Attacker {
     }
 }
 
-/// Counts an untrusted certificate as a success, because that error shows that the client has received the certificate.
+/// Turns the TLS error for an untrusted certificate into a success, because it shows that the client has received the
+/// server's certificate. Any other error is returned unchanged.
 fn unless_untrusted(error: io::Error) -> io::Result<()> {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(_)) => Ok(()),

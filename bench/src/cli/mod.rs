@@ -125,7 +125,7 @@ pub enum Row {
     Load {
         workload: Workload,
         clients: u32,
-        /// Whether many clients watch other keys meanwhile.
+        /// Whether many other clients watch unrelated keys during the measurement.
         watched: bool,
     },
     /// The resident memory after a fixed number of puts to a new cluster.

@@ -91,7 +91,8 @@ impl Progress {
         }
     }
 
-    /// Resolves when all watchers have received this change, or to an error if some never will.
+    /// Returns a future that resolves once all watchers have received the change at this revision. It resolves to an
+    /// error if some watcher will never receive the change.
     fn wait_for(&mut self, revision: i64) -> oneshot::Receiver<()> {
         let (writer, receiver) = oneshot::channel();
         if !self.has_ended {

@@ -89,7 +89,7 @@ impl Connection {
         stream.set_nodelay(true).map_err(|error| failed(error.to_string()))?;
         let handshake = http2::Builder::new(TokioExecutor::new()).handshake(TokioIo::new(stream)).await;
         let (sender, driver) = handshake.map_err(|error| failed(error.to_string()))?;
-        // The result is not needed, because the calls on a broken connection fail.
+        // The connection's result is ignored. If the connection breaks, the calls on it report the failure.
         tokio::spawn(async move { drop(driver.await) });
         let origin =
             http::Uri::builder().scheme("http").authority(endpoint.address.as_str()).path_and_query("/").build();

@@ -37,7 +37,7 @@ const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals:
 const LOAD_CPU: Measure = Measure { name: "load CPU, µs/op", decimals: 1, headline: false };
 const OTHER_CPU: Measure = Measure { name: "other CPU, cores", decimals: 2, headline: false };
 pub const FAILED_CALLS: Measure = Measure { name: "failed calls", decimals: 0, headline: false };
-/// The resident memory after the rows so far. A faster competitor has written more data by then.
+/// The resident memory after this row and all earlier rows have run. A faster competitor has written more data by then.
 const RESIDENT_SO_FAR: Measure = Measure { name: "resident so far, MB", decimals: 1, headline: false };
 const RESIDENT: Measure = Measure { name: "resident, MB", decimals: 1, headline: true };
 const RESIDENT_MAX: Measure = Measure { name: "resident at its peak, MB", decimals: 1, headline: true };
@@ -208,7 +208,8 @@ async fn run_memory(options: &CompareOptions, mut cluster: Cluster) -> Result<Ve
     ])
 }
 
-/// Reports a stopped member instead of the failed calls that it caused.
+/// Returns `result`, unless a member has stopped. In that case it returns an error about the member, which is more
+/// useful than an error about the calls that failed as a consequence.
 pub fn explain(result: Result<Figures, Failure>, cluster: &mut Cluster) -> Result<Figures, Failure> {
     cluster.check_running()?;
     result

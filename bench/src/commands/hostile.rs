@@ -135,11 +135,12 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     let elections = self::term(cluster).await? - term;
     let long_steps = long_steps(cluster).await - steps;
     cluster.wait_until_idle().await?;
-    // The margin is skipped, so that the busy process starts at the same moment as the attacker did.
+    // Skip the load samples of the `MARGIN` before the attack, so that the `burn` process reproduces the load from the
+    // moment at which the attacker started.
     let margin = (MARGIN.as_secs_f64() / burn::PART.as_secs_f64()) as usize;
     let cores = load.cores.iter().skip(margin).map(|cores| format!("{cores:.2}"));
     let burn: Vec<_> = ["burn".to_owned()].into_iter().chain(cores).collect();
-    // The disk probe runs here too, so that both runs bear its load.
+    // Run the disk probe during the control run too, so that it adds the same load as it did during the attack.
     let _probe = Probe::start(&options.dir);
     let beside = ordinary(cluster, async { wait(spawn(&burn)?).await }).await?;
     beside.1?;
@@ -335,7 +336,8 @@ fn spawn(arguments: &[String]) -> Result<Process, Failure> {
     Process::spawn(command).map_err(failed)
 }
 
-/// Waits until a child has succeeded, and returns what it printed: a few bytes, which fit into the pipe.
+/// Waits for a child process to exit successfully, and returns its stdout. Reading only after the exit cannot deadlock,
+/// because the output is a few bytes and fits into the pipe.
 async fn wait(mut child: Process) -> Result<String, Failure> {
     loop {
         match child.ended() {

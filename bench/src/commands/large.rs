@@ -21,9 +21,8 @@ use crate::{
 
 /// The `--snapshot-count` that is used when checkpoints are measured.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
-/// The rate from which the total number of puts is computed: one put for each key, plus this many for each second that
-/// a load measurement lasts. Before a member is killed, it gets extra puts up to that total, so that all competitors
-/// restart with the same data.
+/// Before a member is killed, it gets extra puts up to a fixed total, so that all competitors restart with the same
+/// data. The total is one put for each key, plus this many puts for each second that a load measurement lasts.
 const LEVEL_PUTS_PER_SECOND: u64 = 30_000;
 /// The backend quota. It is high because etcd rejects writes once its data exceeds the quota.
 const QUOTA_BYTES: u64 = 32 << 30;
@@ -66,8 +65,8 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     report.publish(benchmark.out)
 }
 
-/// Returns the number of puts that a member must have received before it is killed. Most competitors do fewer in the
-/// earlier measurements.
+/// Returns the number of puts that a member must have received before it is killed. Most competitors do not reach this
+/// number during the earlier measurements.
 fn level_puts(options: &LargeOptions) -> u64 {
     options.keys() + options.seconds * LEVEL_PUTS_PER_SECOND
 }
@@ -188,8 +187,8 @@ impl Round<'_> {
         Ok(readings)
     }
 
-    /// Writes until the member has received as many puts as every other competitor, because a faster one did more in
-    /// the earlier measurements.
+    /// Writes until the member has received [`level_puts`] puts in total. This gives all competitors the same amount of
+    /// data, although the faster ones received more puts in the earlier measurements.
     async fn level(&mut self) -> Result<(), Failure> {
         self.write(level_puts(self.options).saturating_sub(self.puts)).await.map(drop)
     }

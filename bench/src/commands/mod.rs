@@ -1,5 +1,5 @@
-//! Each subcommand that writes a report has a file here, and `benchmark` runs their rounds. They may use all other
-//! modules.
+//! Each subcommand that writes a report has a file here, and `benchmark` runs their rounds. These modules may use all
+//! other modules of the crate.
 mod benchmark;
 pub mod compare;
 pub mod growth;

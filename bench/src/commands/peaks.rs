@@ -1,4 +1,5 @@
-//! Measures the most memory that starts, transfers and tools need, relative to a member that runs with the same data.
+//! Measures the peak memory of starting a member, transferring a snapshot and running the tools. Each peak is compared
+//! with the memory of a running member that has the same data.
 //!
 //! The members are configured so that a growing log never triggers a checkpoint. Each measured start therefore finds
 //! exactly the files that its row in the report describes.
@@ -102,7 +103,7 @@ impl Round<'_> {
         self.restart(End::Kill).await?;
         self.back_up().await?;
         self.restart(End::Stop).await?;
-        // Measure a checkpoint. After a clean stop and a restart, the first new log entry makes one due.
+        // Measure a checkpoint. After a clean stop and a restart, the first new log entry triggers a checkpoint.
         let begun = Instant::now();
         Anonymous::forget_peak(self.pid())?;
         self.cluster.wait_until_idle().await?;
@@ -132,7 +133,8 @@ impl Round<'_> {
         fill::write(&self.cluster.endpoints(), keys, put).await
     }
 
-    /// Puts the first keys again. The size of the data stays about the same.
+    /// Overwrites the first `count` keys. It compacts the old versions as it goes, so the size of the data stays about
+    /// the same.
     async fn overwrite(&self, count: u64) -> Result<(), Failure> {
         let failed = |status: tonic::Status| Failure::Run(format!("cannot compact: {}", status.message()));
         let mut connection = Connection::open(&self.cluster.endpoints()[0]).await?;
@@ -204,8 +206,8 @@ impl Round<'_> {
         }
         let learner = self.add_restarted(restarted)?;
         let missed = async {
-            // Wait before writing, because the leader keeps log entries for a member that it has heard from recently,
-            // and would then not have to send a snapshot.
+            // Wait before writing, so that the leader has to send a snapshot later. If it had heard from the member
+            // recently, it would keep the log entries that the member misses.
             tokio::time::sleep(SETTLE_TIME).await;
             self.overwrite(self.options.keys().min(MISSED_BYTES / u64::from(self.options.value_size))).await
         };

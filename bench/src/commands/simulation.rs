@@ -1,4 +1,5 @@
-//! Measures the speed of the simulator: the simulated seconds for each second of CPU time, idle and under load.
+//! Measures the speed of the simulator in simulated seconds per second of CPU time, both for an idle cluster and for a
+//! cluster under load.
 use std::{path::Path, process::Command};
 
 use serde::Deserialize;

@@ -1,5 +1,5 @@
-//! The responses that the floor, the minimal server, gives to the calls of the workloads. Responses to reads are
-//! encoded only once.
+//! The floor is the minimal server that serves as a baseline. This module builds its responses to the calls of the
+//! workloads. Responses to reads are encoded only once.
 use std::{
     collections::BTreeMap,
     convert::Infallible,

@@ -23,8 +23,8 @@ use tokio::{
 
 use super::watchers::{self, Watchers};
 
-/// The log wraps around after this many bytes. The whole file is written in advance, so that an fsync changes no
-/// metadata.
+/// The log wraps around after this many bytes. The whole file is written in advance, so that an fsync has no metadata
+/// to write.
 const LOG_BYTES: u64 = 16 << 20;
 const REDIAL: Duration = Duration::from_millis(20);
 
@@ -96,7 +96,8 @@ impl Quorum {
 }
 
 impl Member {
-    /// Appends to the log and syncs it. This blocks the thread, because waking another thread would take time too.
+    /// Appends to the log and syncs it. This deliberately blocks the calling thread, because handing the work to
+    /// another thread would add latency.
     fn sync(&self, data: &[u8]) -> io::Result<()> {
         self.log.write_all_at(data, self.written.fetch_add(data.len() as u64, Relaxed) % LOG_BYTES)?;
         self.log.sync_data()

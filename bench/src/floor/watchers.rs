@@ -1,4 +1,4 @@
-//! The watches of a member of the floor. Each watch gets every write, as if it were a put.
+//! The watches of a member of the floor. Every write is sent to every watch as a put event.
 use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes};

@@ -67,8 +67,8 @@ pub struct Plan {
 }
 
 /// Returns the default number of connections: one per client, up to 100, which is how etcd's own benchmark is usually
-/// run. There is at least one connection for each endpoint, so that even a single client calls the leader and all
-/// followers.
+/// run. There is at least one connection for each endpoint, so that even a single client sends calls to the leader and
+/// all followers.
 pub fn default_connections(clients: u32, endpoints: usize) -> u32 {
     clients.min(100).max(endpoints as u32)
 }
@@ -330,8 +330,8 @@ async fn drive(job: Arc<Job>, clients: u32, connections: &[Connection]) -> Resul
     check(tally)
 }
 
-/// Returns the connections that one client uses in turn. Clients share connections if there are more clients than
-/// connections.
+/// Returns the connections over which this client rotates its calls. Clients share connections if there are more
+/// clients than connections.
 fn share<C: Clone>(client: usize, clients: usize, connections: &[C]) -> Vec<C> {
     connections.iter().skip(client % connections.len()).step_by(clients.min(connections.len())).cloned().collect()
 }

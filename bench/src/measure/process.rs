@@ -80,7 +80,8 @@ impl Memory {
     }
 }
 
-/// The memory of one process that no file backs. The kernel cannot drop it, so a limit on memory must have room for it.
+/// The anonymous (not file-backed) memory of one process. The kernel cannot evict these pages, so they must fit within
+/// any memory limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Anonymous {
     pub bytes: u64,

@@ -1,8 +1,8 @@
 //! Detects when the machine itself delays its programs, because the disk is slow or the hypervisor takes the cores
 //! away.
 //!
-//! A thread syncs a small file repeatedly. The servers use the same disk, so their own writes may be the reason why it
-//! is slow.
+//! A thread syncs a small file repeatedly. The servers use the same disk, so a slow sync may also be caused by their
+//! own writes.
 use std::{
     ops::Range,
     os::unix::fs::FileExt,

@@ -19,8 +19,8 @@ impl Latencies {
         self.0.saturating_record(latency.as_nanos() as u64);
     }
 
-    /// Records a latency, and also the latencies of the calls that the client would have made in the meantime at this
-    /// pace.
+    /// Records a latency, corrected for coordinated omission. The client normally makes one call every `pace`, so this
+    /// also records latencies for the calls that it skipped while it was waiting.
     pub fn record_at_pace(&mut self, latency: Duration, pace: Duration) {
         self.0.saturating_record(latency.as_nanos() as u64);
         let mut missed = latency;

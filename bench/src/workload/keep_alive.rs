@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 
 use crate::client::Connection;
 
-/// The TTL of the leases. It is longer than the time between two renewals on one stream can be, so that no lease
+/// The TTL of the leases. It exceeds the longest possible time between two renewals on one stream, so that no lease
 /// expires.
 const TTL_SECONDS: i64 = 600;
 
@@ -46,7 +46,7 @@ impl Stream {
         let mut client = connection.lease.clone();
         let lease = client.lease_grant(LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 }).await?.into_inner().id;
         let (requests, receiver) = unbounded();
-        // etcd does not answer a stream before its first request.
+        // Send a request first, because etcd sends no response on a stream until it has received one.
         send(&requests, lease)?;
         let responses = client.lease_keep_alive(receiver).await?.into_inner();
         let mut stream = Stream { lease, requests, responses };

@@ -73,8 +73,8 @@ impl Workload {
         }
     }
 
-    /// Returns the workload that writes the data which this workload needs, if there is one. Before the run, that
-    /// workload must make [`Data::keys`] calls.
+    /// Returns the workload that must run first to write the data for this workload, if any. That preparing workload
+    /// must make [`Data::keys`] calls.
     pub fn preparation(self) -> Option<Workload> {
         match self {
             Workload::Get | Workload::SerializableGet | Workload::Range | Workload::Mixed => Some(Workload::Put),

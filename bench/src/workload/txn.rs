@@ -14,8 +14,8 @@ use tonic::Status;
 use super::Session;
 use crate::client::Connection;
 
-/// The latest revision of each key that the clients of a run have seen. They assume that a key without an entry does
-/// not exist.
+/// The latest revision of each key that the clients of a run have seen. The clients assume that a key does not exist if
+/// it has no entry here.
 #[derive(Debug, Default)]
 pub struct Revisions(Mutex<HashMap<Bytes, i64>>);
 

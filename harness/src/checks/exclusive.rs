@@ -30,8 +30,8 @@ pub struct Inside {
 impl World {
     /// Creates a check that fails the run if two programs are in a critical section at the same time.
     ///
-    /// A paused program still counts as being inside, and no lock can keep another program out once the paused one's
-    /// lease has expired. If your test pauses programs, use [`World::fenced`] instead.
+    /// A paused program still counts as being inside, but once its lease has expired, no lock can keep other programs
+    /// out. If your test pauses programs, use [`World::fenced`] instead.
     #[track_caller]
     pub fn exclusive(&self, name: impl Display) -> Exclusive {
         let check = self.check(Kind::Exclusive, name);

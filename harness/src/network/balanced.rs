@@ -1,7 +1,8 @@
 //! This channel is built like the one of `etcd_client::Client::connect`: it has a connection to each member, and
 //! tower's balancer chooses among them.
 //!
-//! Tonic's own balanced channel takes no connector, so it always opens real sockets. This one uses the same parts.
+//! Tonic's own balanced channel takes no connector, so it always opens real sockets. This module builds an equivalent
+//! channel from the same components.
 use std::{
     io, mem,
     sync::Arc,
@@ -116,7 +117,8 @@ struct Member {
 
 enum State {
     Idle,
-    /// The attempt runs in a task of its own, because a kernel keeps connecting while the client makes no call.
+    /// A connection attempt is in progress. It runs in its own task, because a real kernel also continues to connect
+    /// while the client makes no calls.
     Connecting(JoinHandle<Result<Channel, Error>>),
     Connected(Channel),
     /// The next call gets this error.

@@ -29,7 +29,8 @@ use tonic::transport::Channel;
 pub use self::{balanced::BalancedChannel, settings::ClientSettings};
 use crate::runtime::{Connection, poll_outside};
 
-/// [`Network::channel`] sends a ping after this much silence, and reconnects if the ping is unanswered for as long.
+/// [`Network::channel`] sends a ping after this much silence. It waits the same time for the answer, and then
+/// reconnects.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// [`Network::channel`] gives up an attempt to connect after this time.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -86,8 +87,8 @@ impl Network {
     }
 
     /// Returns a channel for the test's own calls. It sends a ping after one second of silence and drops the connection
-    /// after another. It then fails over to the member after the one that its machine tried last. An attempt to connect
-    /// times out after two seconds.
+    /// if the ping is not answered within a second. It then fails over to the next member, in a round-robin order that
+    /// is kept per machine. An attempt to connect times out after two seconds.
     ///
     /// **A production client does none of this** unless it is configured to, so a service that hangs in production may
     /// pass with this channel. Give your service [`Network::default_channel`] or [`Network::channel_with`] instead.

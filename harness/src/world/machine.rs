@@ -1,4 +1,5 @@
-//! A test pauses, kills and disconnects the machines of members and of its own programs in the same way.
+//! A [`Machine`] lets a test pause, kill or disconnect a simulated machine. It works in the same way for members and
+//! for the test's own programs.
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_history::{Event, NodeNumber, ProgramEvent};
@@ -84,7 +85,7 @@ impl Machine {
 
     /// Starts the process again after [`Machine::power_off`] or [`Machine::kill`], and does nothing if it is running. A
     /// member starts from its disk, and a program starts from its beginning. If an injected fault has also stopped the
-    /// member, it starts when that fault ends.
+    /// member, the member starts only when that fault ends.
     pub fn restart(&self) {
         let was_stopped = self.end(&[POWER_OFF, KILL]);
         match &self.runs {

@@ -225,7 +225,8 @@ impl World {
         self.0.runtime.get_or_init(|| runtime);
     }
 
-    /// Spawns a task on the test's own runtime, so that no fault affects it, whichever program has asked for it.
+    /// Spawns a task on the test's own runtime. No fault affects the task there, even if a fault hits the program that
+    /// has spawned it.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.runtime.get().expect("the test runs").spawn(task);
     }

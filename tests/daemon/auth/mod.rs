@@ -152,7 +152,8 @@ fn a_member_that_was_down_when_authentication_was_enabled_sends_no_events_to_str
     assert!(!answers.contains("events") && answers.contains("have changed while this member was down"), "{answers}");
 }
 
-/// After the crash, the member's disk may not record that the entry which enabled authentication is committed.
+/// After a crash, the member's disk may not record that the entry which enabled authentication is committed. The member
+/// must still not serve data to clients without a token.
 #[test]
 fn a_member_that_starts_alone_after_a_crash_shows_no_data_to_strangers() {
     let mut cluster = prepare(&detcd(), 2);

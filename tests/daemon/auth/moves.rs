@@ -66,8 +66,8 @@ fn switch(cluster: &mut Cluster, binary: &Path) {
     cluster.start_all();
 }
 
-/// Adds a user whose password is its name, and makes writes. A refused write must not take effect on any member.
-/// Returns the resulting state.
+/// Adds a user whose password is its name. Then makes a put as that user, which is refused and must not take effect on
+/// any member, and a put as root. Returns the resulting [`state`].
 fn change(reference: &ReferenceEtcd, member: &Member, user: &str) -> Value {
     let site = &member.site();
     let root = log_in(site, "root", "secret").unwrap();

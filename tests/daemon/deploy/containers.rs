@@ -1,5 +1,5 @@
-//! Members run in the files of the daemon's image, with the variables, the working directory and the command of its
-//! Dockerfile. Namespaces stand for a container engine.
+//! Runs members as the daemon's container image would: with the image's files, and with the environment, working
+//! directory and command from its Dockerfile. Linux namespaces stand in for a container engine.
 use detcd_tests::support::{binaries::detcd, files, process};
 use std::{fs, time::Duration};
 

@@ -88,8 +88,9 @@ fn every_image_that_a_file_names_is_released_and_is_not_pulled() {
     assert!(named >= 4, "only {named} images were found");
 }
 
-/// kubeadm's `performEtcdStaticPodUpgrade` fails unless the tag is a semantic version. It keeps the manifest if the tag
-/// is higher than the version that it wants. Otherwise it writes the image from its own configuration.
+/// kubeadm's `performEtcdStaticPodUpgrade` fails unless the image's tag is a semantic version. If the tag is higher
+/// than the etcd version that kubeadm wants, kubeadm keeps the manifest. Otherwise it rewrites the manifest with the
+/// image from its own configuration.
 #[test]
 fn kubeadm_upgrade_keeps_the_image_with_and_without_its_settings() {
     let container = container("kubeadm-etcd.yaml");
@@ -109,8 +110,8 @@ fn kubeadm_upgrade_keeps_the_image_with_and_without_its_settings() {
 #[test]
 fn the_image_of_the_daemon_has_the_program_that_its_containers_run() {
     let dockerfile = read("detcd.Dockerfile");
-    // With an ENTRYPOINT, Compose's command would become its arguments. With a USER, the member could not read
-    // kubeadm's keys, which only root may read.
+    // If the image had an ENTRYPOINT, Compose's command would be passed to it as arguments. If the image had a USER,
+    // the member could not read kubeadm's keys, which only root may read.
     assert!(!dockerfile.contains("ENTRYPOINT") && !dockerfile.contains("USER"), "{dockerfile}");
     let programs = found(r"for name in (.*); do ln", &read("image-files")).join(" ");
     let [pod, service] = ["kubeadm-etcd.yaml", "milvus-compose.yaml"].map(container);

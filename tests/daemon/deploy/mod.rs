@@ -1,4 +1,4 @@
-//! The files in `deploy/` start a member as they are. Only addresses and paths are replaced by those of the test.
+//! Tests that the files in `deploy/` can start a member. The tests change nothing in them except addresses and paths.
 mod containers;
 mod images;
 
@@ -24,7 +24,7 @@ use tempfile::TempDir;
 
 const START_BOUND: Duration = Duration::from_secs(20);
 
-/// The addresses and files that stand in for the machine for which a file in `deploy/` was written.
+/// Each file in `deploy/` is written for a production machine. These addresses and files stand in for that machine.
 struct Machine {
     client: SocketAddr,
     peer: SocketAddr,
@@ -178,8 +178,8 @@ fn the_configuration_file() {
     machine.wait(machine.secure(), "/readyz");
 }
 
-/// A container passes signals only to its first process, and a signal does not end that process unless it has a
-/// handler.
+/// A container engine sends signals only to the container's first process (PID 1). The kernel ignores a SIGTERM for
+/// that process unless the process has installed a handler.
 #[test]
 #[cfg_attr(no_namespaces, ignore = "needs user namespaces")]
 fn the_first_process_of_a_container_stops_on_request() {

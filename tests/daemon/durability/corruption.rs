@@ -1,4 +1,5 @@
-//! One member's data is changed behind its back. The other members notice, or it does not start.
+//! These tests corrupt one member's data on disk. Either the other members must notice, or the corrupted member must
+//! refuse to start.
 use detcd_core::format::bbolt::CHECKSUM_PLACE;
 use detcd_node::proto::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest};
 use detcd_tests::support::{
@@ -32,8 +33,8 @@ fn damaged(checkers: usize, flags: &[(&str, &str)]) -> Cluster {
     cluster.start_all();
     put_keys(cluster.members[2].address.client, KEYS);
     let (snap, begun) = (cluster.members[2].data_dir.join("member/snap"), Instant::now());
-    // Wait until the newest complete snapshot, which is also named `db`, has the key. After loading an older snapshot,
-    // the member would read the key from its WAL.
+    // Wait until the newest complete snapshot (the file `db`) has the key. If the member loaded an older snapshot, it
+    // would recover the undamaged value from its WAL.
     while rows(&fs::read(snap.join("db")).unwrap_or_default()).is_empty() {
         assert!(begun.elapsed() < NOTICED_WITHIN, "no snapshot has the key");
         sleep(Duration::from_millis(20));
@@ -115,8 +116,8 @@ fn the_leader_notices_other_data_by_the_hash_of_a_compaction() {
         let put = kv.put(PutRequest { key: "k0".into(), value: "new".into(), ..PutRequest::default() }).await;
         let revision = put.expect("a put").into_inner().header.expect("a header").revision;
         kv.compact(CompactionRequest { revision, physical: true }).await.expect("a compaction");
-        // Member 0, which runs the check, becomes the leader only now that member 1 has computed its hash. An earlier
-        // check could find no majority, and would blame the whole cluster.
+        // Member 0 runs the check when it leads, so make it the leader only after member 1 has computed its hash. An
+        // earlier check might find no majority, and would blame the whole cluster.
         make_leader(&cluster, 0).await;
     });
     alarm_is_raised(&cluster);

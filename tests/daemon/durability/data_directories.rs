@@ -123,8 +123,8 @@ fn a_new_member_does_not_start_a_cluster_of_its_own() {
     put_keys(old.client, 1);
 }
 
-/// The member was added later, so the others know it under a different id than the one that it derives from the flags
-/// of a new cluster.
+/// The member joined an existing cluster, which assigned its id. When it starts with the flags for a new cluster, it
+/// derives a different id, which the other members do not know.
 #[test]
 fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
     let mut cluster = Cluster::start(1);
@@ -150,7 +150,8 @@ fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
     stops(&mut cluster, 1, "belongs to another cluster already");
 }
 
-/// One machine was forgotten when the cluster was set up again from scratch.
+/// The operator has set the cluster up again from scratch, but forgot one machine, which still runs a member of the old
+/// cluster.
 #[test]
 fn a_member_of_an_older_cluster_does_not_prevent_a_new_one() {
     let mut cluster = Cluster::start(3);

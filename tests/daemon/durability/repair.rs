@@ -112,7 +112,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     let runtime = runtime();
     let load =
         Load::with_pauses(&runtime, cluster.members.iter().map(Member::site).collect(), Duration::from_millis(10));
-    // First a follower is damaged, and then the leader, which must find out that it is itself the one that differs.
+    // Damage a follower first, and then the leader. The leader must recognise that its own data is the damaged copy.
     for wrong in [2, 0] {
         runtime.block_on(make_leader(&cluster, 0));
         cluster.members.iter().for_each(wait_until_confirmed);
@@ -136,7 +136,8 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     load.stop();
     assert!(load.final_errors().is_empty(), "no alarm has stopped the puts: {:?}", load.final_errors());
     cluster.members.iter().for_each(wait_until_confirmed);
-    // A member that differs again within an hour of its repair is not repaired, so the leader raises the alarm.
+    // If a member's data is damaged again within an hour of a repair, it is not repaired again. The leader raises the
+    // alarm instead.
     flip_in_memory(cluster.member(2));
     wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));
 }

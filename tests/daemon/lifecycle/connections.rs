@@ -84,7 +84,7 @@ fn a_client_may_send_requests_that_are_answered_already() {
     }
 }
 
-/// curl drops an answer if its stream is reset.
+/// The member must not reset the stream after an early response, because curl would then discard the response.
 #[test]
 fn an_answer_before_the_end_of_its_request_does_not_reset_the_stream() {
     const END_HEADERS: u8 = 0x4;

@@ -1,4 +1,4 @@
-//! Limits and left-over flags, as the units and charts of etcd's users have them.
+//! Tests the resource limits and leftover flags that etcd's users have in their systemd units and Helm charts.
 use detcd_node::proto::etcdserverpb::{PutRequest, RangeRequest};
 use detcd_tests::support::{
     Addresses, Certificates, Cluster,

@@ -24,7 +24,8 @@ use std::{
 const KEYS: usize = 15_000;
 const VALUE_BYTES: usize = 10_000;
 const PUTS_PER_TXN: usize = 50;
-/// The most memory that a start or a transfer may need, as a multiple of what the running member needs.
+/// The most memory that a member may need while it starts or transfers a snapshot, as a multiple of its memory in
+/// normal operation.
 const RATIO_MAX: f64 = 1.15;
 
 /// Starts a cluster whose first member leads. Its `--snapshot-count` is so high that the number of log entries causes
@@ -76,7 +77,8 @@ fn status(member: &mut Member, field: &str) -> f64 {
     line.trim_end_matches("kB").trim().parse().expect("a number")
 }
 
-/// Compares peaks of anonymous memory with that of a running member, and fails at the end with all that were too high.
+/// Compares peaks of anonymous memory with the memory of a running member. It collects the peaks that are too high, so
+/// that the test can report all of them at its end.
 struct Peaks {
     running: f64,
     too_high: Vec<String>,
@@ -136,7 +138,7 @@ fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
     let right = data(&cluster.members[1]);
     let mut peaks = Peaks::new(cluster.member(1));
     cluster.member(1).kill9();
-    // See `clear_refs` in proc(5).
+    // Reset the kernel's record of the member's peak memory. See `clear_refs` in proc(5).
     fs::write(format!("/proc/{}/clear_refs", cluster.member(0).process_id()), "5").expect("the peak can be reset");
     let mut source = Peaks::new(cluster.member(0));
     fs::write(cluster.members[1].data_dir.join("member/repair"), "").expect("a repair can be ordered");
@@ -153,8 +155,8 @@ fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
     [peaks, source].into_iter().for_each(Peaks::check);
 }
 
-/// Returns a script that starts the daemon in a namespace in which it finds a control group with this limit. The group
-/// consists of files in `dir`, so the kernel enforces nothing.
+/// Returns a script that starts the daemon in a mount namespace with a fake cgroup, whose memory limit is `bytes`. The
+/// cgroup consists of ordinary files in `dir`, so the kernel does not enforce the limit.
 fn with_limit(dir: &Path, bytes: usize) -> PathBuf {
     let place = dir.display();
     let mount = |name| format!("mount --bind {place}/{name} /proc/$$/{name}");
@@ -184,7 +186,7 @@ fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
 
     let alone = start(&binary, 1);
     write(&alone.members[0], KEYS / 2, false).expect("the writes succeed");
-    // The member checks its memory once a second, so it would raise a wrong alarm within this time.
+    // The member checks its memory once a second, so a false alarm would be raised during this wait.
     sleep(Duration::from_secs(3));
     put(&alone.members[0]).expect("a single member has room");
 

@@ -19,7 +19,7 @@ fn no_call_fails_while_members_are_restarted() {
     restart_under_load(100, None);
 }
 
-/// A restarted member knows no simple tokens, so the clients log in again.
+/// A member forgets its simple auth tokens when it restarts, so the clients have to log in again.
 #[test]
 #[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn no_call_of_a_user_fails_while_members_are_restarted() {

@@ -82,8 +82,8 @@ fn a_signal_stops_it_and_it_starts_again() {
     three.start_all();
 }
 
-/// After a clean stop, etcd raises the signal again and is terminated by it. A shell in between reports that as exit
-/// code 128 + signal.
+/// Returns whether the exit status is that of a clean stop. Besides exit code 0, this accepts what etcd does: it raises
+/// the signal again and is terminated by it. A wrapper shell reports that as exit code 128 + signal.
 fn is_clean(status: ExitStatus, signal: i32) -> bool {
     status.signal() == Some(signal) || status.code().is_some_and(|code| code == 0 || code == 128 + signal)
 }
@@ -161,8 +161,8 @@ fn compared_parts(response: Response) -> (u16, Vec<Option<String>>, String) {
     let header = |name: &str| response.headers.get(name).cloned();
     let body = match serde_json::from_str::<BTreeMap<String, String>>(&response.body) {
         Ok(mut object) if object.contains_key("etcdserver") => {
-            // The versions are not compared, because detcd's own differs and the cluster's is only known some time
-            // after the start.
+            // The versions are not compared. detcd's server version differs from etcd's, and the cluster version is
+            // only known some time after the start.
             ["etcdserver", "etcdcluster", "storage"].into_iter().for_each(|name| {
                 object.entry(name.to_owned()).and_modify(|version| version.clear());
             });

@@ -193,8 +193,8 @@ fn an_environment_variable_with_an_invalid_value() {
     Start::fresh().with_env("ETCD_HEARTBEAT_INTERVAL", "soon").fails(&["ETCD_HEARTBEAT_INTERVAL", "soon"]);
 }
 
-/// Listens on the port. It retries, because a child that another test is just starting may still hold the socket that
-/// was used to find the free port.
+/// Listens on the port, so that the daemon finds it in use. This may take retries: the port was reserved with a socket,
+/// and a child process that another test has just forked may still hold a copy of that socket.
 fn occupy(port: SocketAddr) -> TcpListener {
     let mut listener = None;
     wait::until("a reserved port is free", || {
@@ -346,8 +346,8 @@ fn check_corruption(corrupt: impl Fn(&mut [u8], &[(usize, usize)])) {
     start.fails(&[&name, "offset"]);
 }
 
-/// Returns a stopped member that has written `puts` keys, and a new start on its data directory. The cluster owns that
-/// directory.
+/// Runs a one-member cluster, writes `puts` keys, and stops it. Returns the cluster, which owns the data directory, and
+/// a [`Start`] that uses the same directory.
 fn stopped_member(puts: usize) -> (Cluster, Start) {
     let addresses = Addresses::reserve(1);
     let mut cluster = Cluster::prepare(&detcd(), &addresses);

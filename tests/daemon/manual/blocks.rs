@@ -43,8 +43,8 @@ pub fn tasks(page: &str) -> Vec<Task> {
 
 /// Runs a bash script in `home`, as root in namespaces of its own. When the script ends, its processes are killed.
 ///
-/// The script finds the programs in `stand_ins` first, then `detcd` and its tools. It gets no other variable than
-/// `PATH`, because a proxy or an `ETCDCTL_` variable of the caller would change what the commands do.
+/// The script's `PATH` has `stand_ins` first, then `detcd` and its tools. No other environment variable is set, because
+/// the caller's proxy settings or `ETCDCTL_` variables would change what the commands do.
 pub fn sandbox(script: &str, home: &Path, stand_ins: Option<PathBuf>) -> Command {
     symlink(detcd(), home.join("detcd")).expect("a link");
     let inherited = env::var_os("PATH").expect("a PATH");

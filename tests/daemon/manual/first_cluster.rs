@@ -9,7 +9,7 @@ const TUTORIAL: &str = include_str!("../../../docs/tutorials/first-cluster.md");
 const PROMETHEUS: &str = "scrape_the_metrics_with_prometheus";
 const BOUND: Duration = Duration::from_secs(180);
 
-/// Removes the time from an answer of Prometheus.
+/// Removes the timestamp from a Prometheus response.
 fn masked(output: &str) -> String {
     Regex::new(r#"("value":\[)[\d.]+"#).expect("a valid pattern").replace_all(output, "$1").into_owned()
 }

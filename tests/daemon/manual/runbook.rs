@@ -1,5 +1,5 @@
-//! Runs the blocks of `docs/guides/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines,
-//! what goes wrong before each task, and what must hold after it.
+//! Runs the blocks of `docs/guides/runbook.md`, and compares their output. `tests/ecosystem/runbook` sets up the
+//! machines, causes the problem that each task solves, and checks the result of each task.
 use super::blocks::{self, Task};
 use detcd_tests::support::{
     ReferenceEtcd,
@@ -13,7 +13,7 @@ const RUNBOOK: &str = include_str!("../../../docs/guides/runbook.md");
 const TASKS: &str = include_str!("../../ecosystem/runbook/tasks.sh");
 const BOUND: Duration = Duration::from_secs(600);
 
-/// Fails unless there is one block for each task that `tasks.sh` checks.
+/// Returns the runbook's tasks. Fails unless they are exactly the tasks that `tasks.sh` checks, in the same order.
 fn tasks(document: &str) -> Result<Vec<Task>, String> {
     let tasks = blocks::tasks(document);
     let checked: Vec<_> =

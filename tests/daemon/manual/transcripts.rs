@@ -54,7 +54,7 @@ fn commands_of_page(page: &str) -> impl Iterator<Item = (&str, Vec<&str>)> {
 fn expect_output(dir: &Path, line: &str, shown: &[&str], varying: Option<&str>) {
     let mut command = Command::new("bash");
     command.args(["-c", &format!("cargo() {{ shift; \"$SIMULATOR\" \"$@\"; }}; exec 2>&1; {line}")]);
-    // With the variable CARGO, the simulator calls itself `cargo sim` in the commands that it prints.
+    // If the variable CARGO is set, the simulator refers to itself as `cargo sim` in the commands that it prints.
     command.env("SIMULATOR", simulator()).env("CARGO", "cargo").current_dir(dir);
     let output = process::run(command, "", BOUND).stdout;
     let varying = varying.map(|pattern| Regex::new(pattern).expect("a valid pattern"));
@@ -89,7 +89,8 @@ fn apply(diff: &str, file: &Path) {
 #[test]
 fn commands_of_the_readme_print_what_it_shows() {
     let readme = read("README.md");
-    // The examples need a compiler for their language, so `examples/run-programs` compares their output.
+    // Skip the commands that run examples, because each needs a compiler for its language. `examples/run-programs`
+    // compares their output instead.
     let is_tested = |command: &str| command.starts_with("cargo sim ") && !command.contains(" examples/");
     let commands: Vec<_> = commands_of_page(&readme).filter(|(command, _)| is_tested(command)).collect();
     assert!(commands.len() >= 2, "{commands:?}");

@@ -11,8 +11,8 @@ use detcd_tests::support::{
 fn a_cluster_serves_clients_after_two_of_three_members_have_moved() {
     const MOVED: [usize; 2] = [1, 2];
     let mut cluster = Cluster::start(3);
-    // This member must lead, because it is the only one that the moved members can reach. It stays leader while one
-    // follower is stopped.
+    // Member 0 must lead, because it is the only member that the moved members can reach. It remains the leader because
+    // only one follower is stopped at a time.
     runtime().block_on(make_leader(&cluster, 0));
     let urls = MOVED.map(|number| {
         let url = Address::reserve("moved", false).peer_url();
@@ -26,7 +26,7 @@ fn a_cluster_serves_clients_after_two_of_three_members_have_moved() {
     for member in &cluster.members {
         put_keys(member.address.client, 20);
     }
-    // The moved members cannot connect to each other. Once the cluster knows their addresses, they can.
+    // The moved members cannot connect to each other until the cluster knows their new addresses, so update those now.
     for (number, url) in MOVED.into_iter().zip(&urls) {
         let member = &cluster.members[number];
         runtime().block_on(async {

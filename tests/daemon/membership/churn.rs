@@ -2,10 +2,10 @@
 //! and every added one serves.
 //!
 //! The cluster has three members with TLS, and clients write all the time. Each round removes one member, which may be
-//! the leader. The member is running, or it was killed before, or a member is killed during the removal. The removed
-//! member must end by itself, also when it is started again on its data directory. Then the round adds a member: a new
-//! one, or one with the old name and URLs and an empty data directory. While it joins, it or another member may be
-//! killed.
+//! the leader. There are three cases: the member is running, it has been killed beforehand, or some member is killed
+//! during the removal. The removed member must exit by itself, and must exit again if it is restarted on its data
+//! directory. Then the round adds a member: a new one, or one with the old name and URLs and an empty data directory.
+//! While it joins, it or another member may be killed.
 //!
 //! `DETCD_ROUNDS` sets the number of rounds, 3 by default. `DETCD_SEED` repeats the random choices of a run, but not
 //! its timing, because these are real processes.
@@ -37,9 +37,9 @@ const BALLAST_COUNT: usize = 12;
 const BALLAST_BYTES: usize = 1 << 20;
 /// The minimum time after which a server fails a request whose proposal was lost.
 const LOST_REQUEST_TIME: Duration = Duration::from_secs(5);
-/// The time that a round waits after the latest start of a member before it removes a running member. The cluster
-/// accepts such a removal only after all members were connected for 5 s, and a kill during a refused removal would test
-/// nothing.
+/// Before a round removes a running member, it waits until this time has passed since any member last started. The
+/// cluster refuses such a removal until all members have been connected for 5 s, and a kill during a refused removal
+/// would test nothing.
 const CONNECTED_TIME: Duration = Duration::from_millis(5_500);
 /// The time within which a removed member must exit. It keeps running until it knows that another member has stored the
 /// removal.

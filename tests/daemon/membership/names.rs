@@ -51,7 +51,8 @@ fn run(script: &str) -> String {
     run_in(files::temp_dir().path(), script)
 }
 
-/// Starts a new member with this `resolv.conf`, and lets `etcdctl` find it in the same way.
+/// Checks that DNS discovery of `domain` works, both for a new member and for `etcdctl`, if `resolv.conf` contains
+/// `settings`.
 #[track_caller]
 fn assert_found(settings: &str, domain: &str) {
     let printed = run(&format!(
@@ -117,7 +118,7 @@ fn a_member_with_data_does_not_wait_for_name_servers_that_are_down() {
         grep 'ignored the flags for a first start' member.log");
 }
 
-/// In Kubernetes the address of a pod can have a name for each of its services.
+/// In Kubernetes, a pod's address can have several DNS names, one for each service that selects the pod.
 #[test]
 #[cfg_attr(any(no_network, no_python), ignore = "needs network namespaces and Python")]
 fn a_wildcard_in_the_certificate_of_a_peer_may_match_any_name_of_its_address() {

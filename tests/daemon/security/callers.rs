@@ -69,7 +69,8 @@ async fn post(site: &Site, path: &str, kind: &str, token: &str, body: Vec<u8>) -
 /// Calls the method over gRPC and at each of its gateway paths, and returns the responses.
 async fn answers(site: &Site, method: &str, token: &str) -> Vec<String> {
     let text = request(table::short(method)).to_string();
-    // The gateway does not know the methods of `Repair`, whose requests may be empty.
+    // The gateway cannot convert requests for the `Repair` service, which it does not know. An empty message is valid
+    // for those methods.
     let message = json::method(method).map(|known| json::to_protobuf(known.input(), text.as_bytes()).expect(method));
     let message = message.unwrap_or_default();
     let framed = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
@@ -86,8 +87,8 @@ fn is_denial(answer: &str) -> bool {
     answer.contains("user name is empty") || answer.contains("permission denied")
 }
 
-/// Returns three tokens: an empty one, ann's, who may read only an unrelated key, and bob's, who may read and write all
-/// keys.
+/// Returns three tokens: an empty one, one for ann, and one for bob. ann may read only an unrelated key, and bob may
+/// read and write all keys.
 fn tokens(site: &Site) -> [String; 3] {
     let steps = [
         ("lease/grant", json!({ "ID": 7, "TTL": 600 })),

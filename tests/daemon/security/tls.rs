@@ -123,7 +123,7 @@ fn a_member_with_a_certificate_of_another_authority_does_not_join() {
         let args = [cluster.ctl_flags(), vec!["member".to_owned(), "list".to_owned()]].concat();
         etcdctl::run(&reference, Ctl::V36, &cluster.members[0].address.endpoint(), &args, "").stdout
     };
-    // A member that joins publishes its client URLs.
+    // A member publishes its client URLs when it joins, so their absence shows that it has not joined.
     let url = cluster.member(2).address.client_url();
     assert!(!list(&cluster).contains(&url), "{}", list(&cluster));
 

@@ -153,7 +153,7 @@ fn a_mirror_gets_all_keys_and_their_changes() {
         wait::until("the mirror is equal", || shell(&destination, "etcdctl get '' --prefix").stdout == expected);
     };
     await_equal();
-    // This deletes more keys than one transaction may have operations.
+    // The number of keys that this deletes exceeds the limit on operations in one transaction.
     assert_eq!(shell(&source, "etcdctl del old/1 --prefix && etcdctl put old/1 again").stdout, "300\nOK\n");
     await_equal();
     assert!(!mirror.text().contains("Error"), "{}", mirror.text());

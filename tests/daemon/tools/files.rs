@@ -259,8 +259,8 @@ fn migrate_takes_a_directory_of_37_back_to_36() {
     assert!(output(&format!("etcdutl snapshot status {}/member/snap/db", dir.display())).ends_with(", 3.6.0\n"));
 }
 
-/// A follower learns of a commit only after the client does, so it could stop before it has applied an acknowledged
-/// write.
+/// A follower may learn that a write is committed only after the client has its response. A follower that stopped at
+/// once could therefore lack an acknowledged write.
 #[test]
 fn the_file_of_a_stopped_follower_has_the_last_write() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));

@@ -209,8 +209,8 @@ async fn elections(clients: &Clients) -> Vec<String> {
     sleep(WAITING).await;
     told.extend([clients.campaign(0xa, "ann").await, clients.leader().await]);
     let mut answers = observer.await.expect("no panic").expect("a stream").into_inner();
-    // Wait for the observer to see each value before the next change, because it may miss a leader's first value if the
-    // next one follows quickly.
+    // Wait for the observer to see each value before the next change, because it may miss a leader's first value if a
+    // second value follows quickly.
     let mut observed = async || {
         let answer = timeout(wait::BOUND, answers.message()).await.expect("the observer is told");
         show(&answer.expect("no error").expect("the stream goes on").kv.expect("a leader"))

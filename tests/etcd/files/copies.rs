@@ -1,5 +1,6 @@
 //! Many operators of etcd copy `member/snap/db` as a backup. After a clean stop this file has all data. While the
-//! member runs, it lacks the last writes. detcd refuses to start a cluster that was restored from such a copy.
+//! member runs, the file lacks the latest writes, so detcd refuses to start a cluster that was restored from a copy
+//! made at that time.
 use detcd_node::proto::etcdserverpb::{HashKvRequest, StatusRequest};
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,

@@ -97,7 +97,8 @@ fn entries(member: u64) -> Vec<Bytes> {
         request.encode_to_vec().into()
     };
     let mut entries: Vec<Bytes> = requests(member).into_iter().enumerate().map(encode).collect();
-    // Add the first entry of a new leader, and the entry that etcd 3.5 writes instead of `cluster_version_set`.
+    // Add the empty entry that a new leader appends, and the entry that etcd 3.5 writes instead of
+    // `cluster_version_set`.
     let version = Request {
         id: Some(9),
         method: Some("PUT".to_owned()),

@@ -281,8 +281,8 @@ fn etcd_starts_on_a_data_directory_that_detcd_wrote() {
     }
 }
 
-/// Writes a data directory for the only member: the backend, the snapshot, and a log that begins after it with these
-/// committed entries.
+/// Writes the data directory of a one-member cluster: the backend, a snapshot, and a log in which these committed
+/// entries follow the snapshot.
 pub fn write_data_directory(path: &Path, state_machine: &StateMachine, entries: Vec<Bytes>) {
     let (index, term) = (state_machine.applied(), state_machine.applied_term());
     let (wal_dir, snap_dir) = (path.join("member/wal"), path.join("member/snap"));

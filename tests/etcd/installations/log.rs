@@ -3,8 +3,8 @@ use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, cluster::Mem
 use serde_json::Value;
 use std::net::TcpListener;
 
-/// Lets `spoil` break the start of each server, and returns the message, the error and the variable from its fatal log
-/// line.
+/// Starts etcd and then detcd, after `spoil` has arranged for the start to fail. For each server, returns the fields
+/// `msg`, `error` and `environment-variable` of its fatal log line.
 fn fatal_lines<T>(spoil: impl Fn(&mut Member) -> T) -> [[Value; 3]; 2] {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);

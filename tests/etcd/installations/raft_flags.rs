@@ -1,4 +1,5 @@
-//! `--pre-vote=false`, and the flags that could change what an entry does: `--max-learners` and `--election-timeout`.
+//! Tests `--pre-vote=false`, and the flags that could change the effect of a log entry: `--max-learners` and
+//! `--election-timeout`.
 use detcd_tests::support::{
     Address, Addresses, Cluster, Kind, ReferenceEtcd,
     binaries::detcd,
@@ -65,7 +66,7 @@ fn another_limit_on_learners_changes_no_earlier_decision() {
     assert!(member.log_text().contains("it has 3, so give this member the --max-learners of the others"));
 }
 
-/// This case differs from a cluster of only detcd, because etcd does not record the limit on learners in its log
+/// A mixed cluster needs its own test, because etcd, unlike detcd, does not record the limit on learners in its log
 /// entries.
 #[test]
 #[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
@@ -84,7 +85,7 @@ fn another_limit_does_not_add_a_learner_that_etcd_has_refused() {
     assert_eq!(count_members(&ours), Some(3));
 }
 
-/// Adds learners, all before the first one starts. Then starts and promotes them.
+/// Adds a learner for each address. Only when all have been added does it start and promote them.
 fn grow(cluster: &mut Cluster, binary: &Path, addresses: &[Address], learners_max: &str) {
     let first = [cluster.members[0].site()];
     for address in addresses {

@@ -30,8 +30,8 @@ fn tokens_leases_and_corruption_checks_work_whichever_program_leads() {
     auth::enable(&sites[1]);
     for (leader, follower) in [(0, 1), (1, 0)] {
         let token = log_in(&sites[follower], "root", "secret").expect("a token");
-        // Wait until every member accepts the token. etcd waits only until it has applied the entry before the login,
-        // so it may reject a token that is very new.
+        // Wait until every member accepts the token. etcd may reject a very new token, because it checks the token as
+        // soon as it has applied the log entry that precedes the login's entry.
         for site in &sites {
             wait::until("the token is known", || call(site, &token, "kv/range", json!({ "key": "aw==" })).is_ok());
         }

@@ -34,7 +34,7 @@ use tokio::runtime::Runtime;
 const MEMBERS: usize = 3;
 /// The pause of each client after a write.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A number of bytes that is larger than the log that a detcd leader keeps for a store of this test's size.
+/// Writing this many bytes makes a detcd leader discard its earlier log entries, given the size of this test's store.
 const LOG_TAIL_BYTES: usize = 3 << 20;
 /// After two election timeouts, a detcd leader no longer keeps entries for a follower that does not respond.
 const FOLLOWER_FORGOTTEN: Duration = Duration::from_millis(2_500);
@@ -82,7 +82,8 @@ impl Move {
         self.load.await_progress(self.load.acknowledged() + 150);
     }
 
-    /// Lets this member lead, and checks the writes, the events and the hashes.
+    /// Makes the member `leader` the leader. Then checks the acknowledged writes, the watch events and the members'
+    /// hashes.
     fn check(&self, leader: usize, step: &str) {
         self.load.await_progress(self.load.acknowledged() + 20);
         self.runtime.block_on(make_leader(&self.cluster, leader));
@@ -152,7 +153,8 @@ fn members_move_to_detcd_and_back_on_their_directories() {
     moving.check(MEMBERS - 1, "at the start");
     for binary in [detcd(), etcd] {
         for number in 0..MEMBERS {
-            // While the first member is swapped, the leader still runs the other program.
+            // Make the first member need a snapshot. Its leader still runs the other program, so the snapshot passes
+            // between etcd and detcd.
             moving.swap(number, &binary, number == 0);
             moving.check(number, &format!("member {number} runs {}", binary.display()));
         }

@@ -34,7 +34,8 @@ impl Watcher {
         runtime.spawn(async move {
             for turn in first.. {
                 let sites = load.sites();
-                // Whatever has ended the stream, the next one must go on without a gap.
+                // The error is ignored. No matter why this stream has ended, the next stream must continue without a
+                // gap.
                 let _ = watch(&sites[turn % sites.len()], &events).await;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }

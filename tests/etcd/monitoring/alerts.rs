@@ -213,7 +213,7 @@ fn an_alert_of_slow_communication() {
     let site = cluster.members[0].site();
     let measured = || http::metric(&site, "etcd_network_peer_round_trip_time_seconds_sum").expect("a metric");
     recording.scrape(&cluster);
-    // Cause several late answers, because one affects only nine scrapes, and the alert fires only after twenty.
+    // Cause several late answers. A single late answer affects only nine scrapes, and the alert needs twenty to fire.
     for _ in 0..4 {
         let mut before = measured();
         wait::until("a late answer is measured", || {

@@ -62,7 +62,7 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
     };
     let etcd = metrics(&used(Kind::Etcd36));
     let cluster = used(Kind::Detcd);
-    // Some events are counted after their effects can be seen.
+    // Retry the comparison, because some metrics are updated only after the client has seen the effect of the event.
     wait::until_ok(|| compare(&etcd, &metrics(&cluster)));
     let detcd = metrics(&cluster);
     for (pattern, reason) in EXCEPTIONS {
@@ -71,8 +71,8 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
     }
 }
 
-/// Each series must have the same labels as in etcd, because queries select by their values. It must also appear as
-/// early, because `rate()` misses the first event of a new series.
+/// Each series must have the same label values as in etcd, because queries select by them. It must also appear as early
+/// as it does in etcd, because `rate()` misses the first event of a new series.
 #[test]
 #[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn every_series_of_etcd_is_there_from_the_same_moment_on() {
@@ -109,7 +109,7 @@ fn series(cluster: &Cluster) -> BTreeSet<String> {
     const STATES: [&str; 3] =
         ["etcd_network_known_peers", "etcd_debugging_server_alarms", "etcd_server_feature_enabled"];
     let text = http::get(cluster.members[0].site(), "/metrics").expect("metrics").body;
-    // Skip the network series of peers that are not members. etcd keeps those of removed members, and counts the
+    // Skip the network series of peers that are not members. etcd keeps the series of removed members, and counts the
     // heartbeats of its streams under the member id 0.
     let known = text.lines().filter_map(|line| line.strip_prefix("etcd_network_known_peers")?.split_once("Remote="));
     let no_members = Vec::from_iter(known.filter_map(|(_, rest)| rest.strip_suffix("} 0")).chain(["\"0\""]));
@@ -229,7 +229,8 @@ fn use_everything(cluster: &mut Cluster) {
 }
 
 async fn call_everything(cluster: &Cluster) {
-    // Member 0 must lead. Only the leader counts some calls, and a member that is killed later would lose these counts.
+    // Member 0 must lead. Some calls are counted only by the leader, and another member might lose these counts when
+    // the test kills it later.
     make_leader(cluster, 0).await;
     let client = cluster.members[0].address.client;
     let channel = Channel::connect(client).await.expect("a connection");

@@ -66,8 +66,8 @@ pub fn draw(seed: u64) -> Case {
         settings.push(Setting { name, value: pick(&mut rng, values), is_text });
         marks.push(mark);
     }
-    // Without `--initial-cluster`, and with the default name or a `--discovery-srv-name`, etcd keeps the default URL in
-    // its list of initial members.
+    // etcd keeps the default URL in its list of initial members if `--initial-cluster` is missing and the member has
+    // either the default name or a `--discovery-srv-name`.
     let has_suffix = settings.iter().any(|setting| setting.name == "discovery-srv-name" && !setting.value.is_empty());
     marks.extend((has_no_list && (name == "default" || has_suffix)).then_some(OWN_CLUSTER));
     rng.shuffle(&mut settings);
@@ -109,7 +109,7 @@ fn as_flags(rng: &mut Rng, settings: &[Setting]) -> Settings {
         match rng.u8(..100) {
             // If a flag is given twice, the later value counts.
             0..5 if *name == "name" => written.args.extend(["--name=old".into(), format!("--name={value}")]),
-            // A value in a separate argument is invalid for a boolean flag.
+            // Pass the value as a separate argument. For a boolean flag, this form is invalid.
             5..20 => written.args.extend([format!("{dashes}{name}"), (*value).into()]),
             _ => written.args.push(format!("{dashes}{name}={value}")),
         }

@@ -95,8 +95,8 @@ impl Expected {
         assert_eq!(read.len(), self.keys.len(), "{} has keys that no client wrote: {read:?}", site.address);
     }
 
-    /// Checks that the cluster takes writes without any one of its voters, and that fewer than a majority answer no
-    /// read.
+    /// Checks that the cluster accepts writes while any single voter is down, provided that it has at least three
+    /// voters. Also checks that a minority of the voters cannot answer a linearizable read.
     pub fn check_quorum(&mut self, cluster: &mut Cluster) {
         let voters: Vec<_> = self.voters().map(str::to_owned).collect();
         if voters.len() > 2 {

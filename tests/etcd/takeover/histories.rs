@@ -1,5 +1,5 @@
-//! The membership histories of the etcd clusters that detcd takes over. Each history leaves different traces of its
-//! members in the files.
+//! The membership histories of the etcd clusters that detcd takes over. Each history leaves different membership
+//! records in the data directories.
 use super::original::Original;
 
 #[derive(Debug)]

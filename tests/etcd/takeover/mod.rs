@@ -1,4 +1,4 @@
-//! detcd takes over the data directories of real clusters of etcd, and etcd gets them back.
+//! detcd takes over the data directories of real etcd clusters, and then etcd takes them back.
 //!
 //! [`histories`] change the members of a cluster in every way that etcd knows. Afterwards every member starts as detcd
 //! on its directory. It must serve each acknowledged write and the correct list of members, and a majority of the

@@ -72,7 +72,7 @@ fn body_lines(head: &str, body: &str) -> Vec<String> {
         return vec![format!("text {}", text(body))];
     }
     let chunks = http::chunks(body).expect("chunks");
-    // After a long message Go sends the end of the line in a chunk of its own.
+    // Ignore line ends, because after a long message Go sends the newline in a separate chunk.
     let messages = chunks.iter().map(|chunk| chunk.trim_end()).filter(|chunk| !chunk.is_empty());
     let mut lines = Vec::from_iter(messages.map(|message| format!("chunk {}", text(message))));
     lines.push(format!("text {}", text(&chunks.concat())));

@@ -6,7 +6,7 @@ mod websockets;
 
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http::Site};
 
-/// The name of each case, and a line for each thing that arrived.
+/// For each test case, its name and a line for each header, trailer, chunk or frame that the server has sent.
 type Transcript = Vec<(String, Vec<String>)>;
 
 /// A deliberate difference between detcd's responses and etcd's. docs/reference/compatibility.md has the same list.
@@ -24,7 +24,8 @@ impl Difference {
     }
 }
 
-/// Talks to a new member of etcd and to one of detcd. They have the same ids.
+/// Runs `talk` against a new etcd member and then against a new detcd member with the same ids. The two transcripts
+/// must be equal except for the listed `differences`.
 fn compare(reference: &ReferenceEtcd, talk: impl Fn(&Site) -> Transcript, differences: &[Difference]) {
     let addresses = Addresses::reserve(1);
     let transcripts = [Kind::Etcd36, Kind::Detcd].map(|kind| {
@@ -68,7 +69,8 @@ fn head_lines(head: &str) -> Vec<String> {
     lines
 }
 
-/// Go's protojson puts a space behind each comma in half of all builds, so that no client depends on either form.
+/// Removes the spaces after commas. Go's protojson adds them in half of all builds, to keep clients from depending on
+/// its exact output.
 fn without_random_spaces(json: &str) -> String {
     json.replace(", \"", ",\"").replace(", {", ",{")
 }

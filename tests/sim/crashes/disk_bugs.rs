@@ -1,6 +1,7 @@
-//! Bugs that the exploration must find: a disk that ignores some syncs, or changes the order of operations.
+//! Deliberately injected bugs that the crash exploration must find. Each makes the disk ignore some syncs or reorder
+//! operations.
 //!
-//! For a member's files this has the same effect as a bug in its storage code.
+//! For a member's files, this has the same effect as a bug in its storage code.
 use std::{
     io,
     path::{Path, PathBuf},

@@ -45,12 +45,12 @@ const EVERY_SUBSET_MAX: usize = 8;
 pub struct Counts {
     /// The number of crash points that were tried, in the script, during starts, and after starts.
     pub crash_points: u64,
-    /// Outcomes of power losses, over all crash points.
+    /// The number of power-loss outcomes that were tried, summed over all crash points.
     pub power_losses: u64,
     /// The number of distinct disk images from which a member was started.
     pub disks: u64,
     pub starts: u64,
-    /// Different disks from which a member continued.
+    /// The number of distinct disk images on which a member went on to perform further actions after its start.
     pub continued: u64,
 }
 
@@ -93,8 +93,9 @@ pub async fn explore(script: &Script, bug: Option<DiskBug>) -> Result<Counts, Ex
     }
 }
 
-/// Makes each sync of a script fail, one sync per run, which stops the process. The next process finds some state and
-/// begins a new term. That state and the new term must both survive a power loss. Returns the number of syncs.
+/// Runs a script once for each of its syncs, and makes that sync fail, which stops the process. The next process
+/// recovers some state and begins a new term. That state and the new term must both survive a power loss. Returns the
+/// number of syncs.
 ///
 /// The bootstrap of the log is left out: if the sync of a new directory fails, its name may never become durable,
 /// because no later operation changes it.
@@ -274,7 +275,7 @@ impl Explorer<'_> {
         format!("{}, crashed {side} step {point}: {error}", self.script.name)
     }
 
-    /// Runs the script up to a crash point. Returns the bounds of what may be found after the crash.
+    /// Runs the script up to a crash point. Returns the range of states that a member may recover after that crash.
     async fn run_until_crash(
         &mut self,
         disk: &SimDisk,
@@ -310,7 +311,8 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// Kills the process only. Then cuts the power during the start of the next process, or later.
+    /// Kills the process at this crash point, while the disk keeps its unsynced data. Then tries power losses during
+    /// and after the start of the next process.
     async fn kill_process(&mut self, expected: &ExpectedStates, point: u64) -> Result<(), String> {
         let disk = self.disk(&Image::default());
         let bounds = self.run_until_crash(&disk, expected, point, true).await?;
@@ -383,7 +385,7 @@ impl Explorer<'_> {
         let before = disk.stats().crashes;
         disk.crash_at(disk.steps() + step, true, || ());
         let started = self.start(disk).await.map(drop);
-        // The start may have failed for another reason.
+        // Check that the crash has really happened, because the start may have failed for another reason.
         self.script_failed = disk.stats().crashes == before;
         if self.script_failed {
             Err(format!("step {step} of a start was not reached, but it returned {started:?}"))
@@ -419,8 +421,8 @@ impl Explorer<'_> {
         Ok(self.starts[&first].found.clone())
     }
 
-    /// Starts from an image. Returns the result, and every disk that remains if the start is crashed, or if power is
-    /// lost after it.
+    /// Starts a member from a disk image. Returns the result of that start, and every disk image that can result from a
+    /// crash during the start or from a power loss after it.
     async fn start_from(&mut self, image: &Image) -> Result<(Start, Vec<Image>), String> {
         let disk = self.disk(image);
         let (process, found) = self.start(&disk).await?;

@@ -17,8 +17,8 @@ fn empty_disk() -> SimDisk {
     SimDisk::new(1, SimTime::current(), DiskTiming::default(), Seed(1), Arc::<EventLog>::default())
 }
 
-/// A data directory records an id for each run of its member, and peers remember that id. If the directory lost the id,
-/// they would mistake it for an old copy.
+/// A data directory records an id for each run of its member, and peers remember that id. If a power loss erased the
+/// id, the peers would mistake the directory for an outdated copy.
 #[test]
 fn a_run_that_a_member_continues_is_durable() {
     Executor::new(1).block_on(async {

@@ -1,4 +1,5 @@
-//! The committed log of a cluster with the snapshot after each entry, and entries that were never committed.
+//! Test data for the crash scripts: a cluster's committed log, a snapshot of the state after each entry, and entries
+//! that were never committed.
 use detcd_core::{
     consensus::Entry,
     format::{

@@ -32,7 +32,8 @@ fn run(script: &Script, bug: Option<DiskBug>) -> Result<Counts, ExploreError> {
     Executor::new(1).block_on(explore(script, bug))
 }
 
-/// Explores the scripts without a bug. `losses_min` guards against an exploration that does next to nothing.
+/// Explores the scripts on a disk without an injected bug. At least `losses_min` power losses must be tried, which
+/// guards against an exploration that does next to nothing.
 #[track_caller]
 fn check(scripts: &[Script], losses_min: u64) {
     let (begun, mut losses) = (Instant::now(), 0);
@@ -119,7 +120,7 @@ fn exploration_finds_missing_and_late_syncs() {
         let found = scripts.iter().find_map(|script| run(script, Some(bug)).err());
         match found.unwrap_or_else(|| panic!("the exploration did not find {bug:?}")) {
             ExploreError::Outcome(what) => println!("{bug:?}: {}", what.lines().next().expect("an error has a text")),
-            // A script that fails for another reason shows nothing.
+            // The script itself has failed, which does not count as finding the bug.
             ExploreError::Script(what) => panic!("{bug:?}: {what}"),
         }
     }

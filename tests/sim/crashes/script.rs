@@ -1,4 +1,5 @@
-//! Scripts of storage operations, and the states in which a correct member may be after a crash in one.
+//! Defines scripts of storage operations, and the states that a correct member may recover if it crashes during a
+//! script.
 use std::sync::Arc;
 
 use detcd_core::{format::wal::HardState, replica::Persist, types::Index};
@@ -21,7 +22,7 @@ pub enum Action {
     Flush,
     /// Writes a checkpoint under a temporary name.
     WriteCheckpoint(u64),
-    /// Makes a written checkpoint the one from which the next start begins.
+    /// Adopts a checkpoint that has been written, so that the member recovers from it at its next start.
     AdoptCheckpoint(u64),
     /// Writes and adopts the last checkpoint before the member stops. It may have the same index as the previous one.
     Stop(u64),
@@ -141,7 +142,8 @@ impl ExpectedStates {
         self.states.push(next);
     }
 
-    /// Returns the bounds after a crash that comes after `completed` actions, and before the end of the next one.
+    /// Returns the range of states that a crash may leave if `completed` actions have finished and the next action has
+    /// not.
     pub fn bounds(&self, actions: &[Action], completed: usize) -> Bounds {
         let end = |count: usize| if count == 0 { 0 } else { self.ends[count - 1] };
         let syncs = |action: &Action| match action {

@@ -18,7 +18,7 @@ fn script(name: &str, history: &Arc<History>, segment_bytes: u64, actions: Vec<A
     Script { name: name.to_owned(), history: history.clone(), segment_bytes, actions }
 }
 
-/// Returns the batch with which a member installs a snapshot, in this term of its leader.
+/// Returns the batch that a member writes to install the snapshot at `index`. `term` is the leader's current term.
 fn install_snapshot(history: &History, index: u64, term: u64) -> Persist {
     Persist { snapshot: Some(history.snapshot_record(index)), ..batch(Vec::new(), Some(hard_state(term, index))) }
 }
@@ -200,8 +200,8 @@ pub fn install() -> Vec<Script> {
     let with_size =
         |size| Arc::new(History::new(&[(2, size), (2, 700), (2, 30), (2, 400), (3, 600), (3, 500), (3, 50)]));
     let mut scripts = installing(&with_size(300));
-    // Also try WALs in which a sector ends between the snapshot record and the commit index that makes the record
-    // valid, or inside that commit index.
+    // A snapshot record is valid only with the commit index that follows it. So also try WALs in which a sector
+    // boundary falls between the two records, or inside the second one.
     for script in 0..3 {
         let with_size = |size| installing(&with_size(size)).swap_remove(script);
         for into_record in [0, 8, 16, 24] {

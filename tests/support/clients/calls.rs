@@ -22,8 +22,8 @@ pub fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")
 }
 
-/// Puts the keys k0, k1 and so on, one after the other. Repeats a put that was lost with a leader or a connection: the
-/// member reports this as a timeout.
+/// Puts the keys k0, k1 and so on, one after the other. A put can be lost when the leader or a connection fails, which
+/// the member reports as a timeout. Each put is therefore tried up to three times.
 pub fn put_keys(member: SocketAddr, count: usize) {
     runtime().block_on(async {
         let channel = Channel::connect(member).await.expect("a connection");

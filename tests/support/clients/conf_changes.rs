@@ -57,7 +57,7 @@ pub async fn list(site: &Site) -> Result<Vec<Member>, Status> {
 }
 
 /// Removes a member. NotFound counts as a success, because an earlier request with an unknown outcome may have removed
-/// it.
+/// the member.
 pub async fn remove(sites: &[Site], id: u64) -> Result<(), Status> {
     let once = async |site: &Site| {
         let mut cluster = cluster(site).await?;

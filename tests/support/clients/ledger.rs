@@ -105,8 +105,8 @@ impl Key {
 mod tests {
     use super::*;
 
-    /// Returns a ledger in which the writes of a1 and a2 were acknowledged at revisions 2 and 3, the write of x1 was
-    /// not, and a2 was then read.
+    /// Returns a ledger with three writes and a read. The values a1 and a2 were acknowledged at revisions 2 and 3, x1
+    /// was never acknowledged, and the read returned a2.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for (value, revision) in [("a1", 2), ("a2", 3)] {

@@ -65,7 +65,7 @@ pub struct Load {
     ledger: Mutex<Ledger>,
     /// The first acknowledgement that contradicts an earlier one.
     wrong_acknowledgement: Mutex<Option<String>>,
-    /// The errors that members have returned and after which a client would not retry. See [`Load::final_errors`].
+    /// The non-retryable errors that members have returned. See [`Load::final_errors`].
     final_errors: Mutex<BTreeSet<String>>,
     /// Each write holds this lock for reading. A check holds it for writing, so that no write runs during the check.
     writes: RwLock<()>,
@@ -155,7 +155,7 @@ impl Load {
         self.ledger.lock().expect("no client panicked").acknowledged_count()
     }
 
-    /// Returns the errors that members have returned and after which a client would not retry.
+    /// Returns the non-retryable errors that the clients have received from members.
     pub fn final_errors(&self) -> BTreeSet<String> {
         self.final_errors.lock().expect("no client panicked").clone()
     }

@@ -100,8 +100,8 @@ pub fn mask(args: &[String], output: &Output) -> Output {
     masked
 }
 
-/// Removes the text that accompanies an error: the JSON log lines and the help of etcd's tools, and the line of advice
-/// that ours print.
+/// Removes the text that accompanies an error message. etcd's tools print JSON log lines and their help, and our tools
+/// print a line of advice.
 pub fn without_remarks(output: &Output) -> Output {
     let is_remark = |line: &&str| {
         ["{\"level\":", "etcdctl: ", "etcdutl: ", "Run 'etcd", "stty: "].iter().any(|start| line.starts_with(start))

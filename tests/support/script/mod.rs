@@ -178,8 +178,8 @@ pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluste
                 let mut watcher = Background::start(reference, ctl, &endpoints, &with_flags(args), &step.stdin);
                 let own = step.stdin.lines().filter(|line| line.starts_with("watch ")).count().max(1);
                 watches += own;
-                // Wait for the watch, because it would miss earlier writes and `etcdctl watch` does not report when it
-                // has begun.
+                // Wait until the server has the watch, which would otherwise miss the next writes. `etcdctl watch` does
+                // not report when it has begun.
                 wait::until(&format!("{name} watches"), || has_watches(cluster, watches) || watcher.has_ended());
                 assert!(watchers.insert(name, (args.clone(), watcher, own)).is_none(), "{name} was started before");
                 continue;
@@ -237,7 +237,8 @@ impl Leases {
     }
 }
 
-/// Waits until the cluster has a version, and the member's storage has the same. etcd updates it every 4 s.
+/// Waits until the cluster version is decided and the member's storage version equals it. etcd updates the storage
+/// version every 4 s.
 pub fn await_storage_version(member: &Member) {
     let updated = || {
         let body = http::get(member.site(), "/version").ok()?.body;

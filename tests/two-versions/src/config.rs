@@ -8,7 +8,8 @@ use released_node::config::{
     WebAccess,
 };
 
-/// Builds a `$kind`. Fields before the semicolon come from `$from`. Those after it get the given values.
+/// Builds a struct of type `$kind`. The fields before the semicolon are copied from `$from`, and the fields after it
+/// get the given values.
 macro_rules! copy {
     ($from:expr => $kind:ident { $($same:ident)* $(; $($other:ident: $value:expr),*)? }) => {
         $kind { $($same: $from.$same,)* $($($other: $value),*)? }

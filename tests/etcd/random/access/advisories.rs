@@ -12,7 +12,7 @@ const USER: &str = "alice";
 const OWN: &str = "own";
 const INBOX: &str = "inbox";
 const SECRET: &str = "secret";
-/// The secret key is attached to the first lease, and no key to the second.
+/// The key `SECRET` is attached to this lease. `FREE_LEASE` has no keys.
 const SECRET_LEASE: i64 = 1;
 const FREE_LEASE: i64 = 2;
 

@@ -21,7 +21,8 @@ const ANSWER_BOUND: Duration = Duration::from_secs(60);
 /// No member has this id.
 const STRANGER: u64 = 7;
 
-/// A call that only root may make. It changes nothing, because its member does not exist or its version is wrong.
+/// A call that only root may make. Even if it is permitted, it changes nothing, because it names a member that does not
+/// exist or an invalid version.
 #[derive(Debug, Clone, Copy)]
 pub enum RootCall {
     AddMember,

@@ -52,8 +52,8 @@ pub struct Messages {
     random: Rng,
     /// The revisions of all compactions.
     compactions: BTreeSet<i64>,
-    /// The revisions of the compactions before the last restart. A server may have forgotten their hashes, and then
-    /// hashes the remaining data again.
+    /// The revisions of the compactions before the last restart. A server may have forgotten their hashes, in which
+    /// case it computes a new hash from the remaining data.
     forgotten: BTreeSet<i64>,
     /// The request that clears the current alarm, and the number of other requests to send before it.
     alarm: Option<(usize, AlarmRequest)>,
@@ -111,7 +111,8 @@ impl Messages {
         self.forgotten.clone_from(&self.compactions);
     }
 
-    /// Returns the request that clears the current alarm, because members with an alarm are not healthy.
+    /// Returns the request that clears the current alarm, if one is raised. The alarm must be cleared because members
+    /// do not report as healthy while it lasts.
     pub fn end_alarm(&mut self) -> Option<Message> {
         self.alarm.take().map(|(_, end)| Message::Alarm(end))
     }
@@ -232,7 +233,7 @@ impl Messages {
     fn alarm(&mut self) -> AlarmRequest {
         const ACTIVATE: i32 = 1;
         const DEACTIVATE: i32 = 2;
-        // Only one alarm is raised at a time, because with more, hardly any request would have an effect.
+        // Only one alarm is raised at a time. With several alarms, hardly any request would have an effect.
         let action = self.random.i32(0..3);
         let request = AlarmRequest {
             action: if self.alarm.is_some() && action == ACTIVATE { DEACTIVATE } else { action },

@@ -41,7 +41,7 @@ const REQUESTS: usize = 24_000;
 /// The number of times that the servers swap their data directories. After an even number of swaps, each has its own
 /// again.
 const HANDOVERS: usize = 2;
-/// The number of requests before a difference that are printed with it.
+/// The report of a difference shows this many of the preceding requests.
 const SHOWN: usize = 6;
 /// A watch must get its events within this time.
 const EVENTS_BOUND: Duration = Duration::from_secs(10);
@@ -116,8 +116,8 @@ impl Pair {
                 [first.await, second.await]
             })
         };
-        // This put ensures that the current revision is not a compacted one, for which etcd would return the hash from
-        // that compaction.
+        // This put ensures that there was no compaction at the current revision. Otherwise etcd would return the hash
+        // that it stored during that compaction.
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         runtime().block_on(async {
             for cluster in &self.clusters {
@@ -153,7 +153,8 @@ impl Pair {
             for number in 0..requests {
                 let last = if number == requests - 1 { self.messages.end_alarm() } else { None };
                 let request = last.unwrap_or_else(|| self.messages.next());
-                // These requests end watches that may lag behind, and what such a watch has received depends on timing.
+                // Let the watches catch up before a request that may end them. Otherwise the events that a lagging
+                // watch has received would depend on timing.
                 let ends_watches = matches!(&request, Message::Compact(_)) || request.cancels_watch();
                 let ends_round = number % ROUND == ROUND - 1 || number == requests - 1;
                 if (ends_round || ends_watches)
@@ -214,8 +215,8 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// Returns whether the servers swap their data directories, which is the case for three of four seeds. With the fourth
-/// seed, the test instead makes requests that have another effect in etcd when it replays its log; see
+/// Returns whether the servers swap their data directories, which is the case for three of four seeds. With the
+/// remaining seeds, the test also makes requests that etcd applies differently when it replays its log; see
 /// [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)

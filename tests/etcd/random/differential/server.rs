@@ -54,7 +54,7 @@ pub struct Server {
     watches: mpsc::Sender<WatchRequest>,
     /// The notices of each watch, by watch id. New ones are added while requests are made.
     pub notices: Arc<Mutex<BTreeMap<i64, Vec<Notice>>>>,
-    /// The id of each watch that was created or cancelled, and whether it was created.
+    /// Receives a watch's id whenever a watch is created (with `true`) or cancelled (with `false`).
     changed: mpsc::Receiver<(i64, bool)>,
     /// The time at which a client last created a watch that starts at a past revision.
     pub last_old_watch: Option<Instant>,

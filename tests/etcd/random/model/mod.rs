@@ -12,8 +12,8 @@ use detcd_world::seed::Seed;
 use self::comparison::Comparison;
 use super::requests::Requests;
 
-/// The scenario for this test. It has few keys, because if a range has more than twelve, etcd returns keys that tie in
-/// the sort order in an arbitrary order.
+/// The scenario for this test. It has few keys, because etcd's sort is not stable for more than twelve keys: it would
+/// return ties in an arbitrary order.
 const SCENARIO: &str = "claim = 'The model answers as etcd does.'
 workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
 const REQUESTS: u64 = 10_000;

@@ -6,8 +6,8 @@ use detcd_history::{
 use detcd_oracle::model::{TTL_MAX, validity::OPERATIONS_MAX};
 use detcd_world::seed::{Draw, Seed};
 
-/// The scenario for these requests. It has no locks, because their keys would bring the total above twelve. With more
-/// than twelve keys, etcd returns keys that tie in the sort order in an arbitrary order.
+/// The scenario for these requests. It has no locks, because they would raise the number of keys above twelve. etcd's
+/// sort is not stable for more than twelve keys, so it would return ties in an arbitrary order.
 pub const SCENARIO: &str = "claim = 'All answer alike at the edges.'
 [workload]
 keys = 11

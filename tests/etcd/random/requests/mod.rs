@@ -13,7 +13,7 @@ use detcd_world::seed::Seed;
 
 use self::edges::Edges;
 
-/// This is added to every TTL that is shorter than it, so that no lease expires.
+/// A TTL that is shorter than this many seconds is extended by the same number of seconds, so that no lease expires.
 const EXTRA_TTL_SECONDS: i64 = 900;
 /// If there are more leases than this, one is revoked instead of granting another.
 const LEASES_MAX: usize = 12;
@@ -78,8 +78,8 @@ impl Requests {
         }
     }
 
-    /// Returns a watch on the same keys and revisions as the requests, if the generator was made by
-    /// [`Requests::at_edges`].
+    /// Returns a random watch that uses the same keys and revisions as the requests. Returns `None` unless the
+    /// generator was made by [`Requests::at_edges`].
     pub fn watch(&mut self) -> Option<Watch> {
         self.edges.as_mut().map(Edges::watch)
     }
