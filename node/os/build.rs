@@ -1,4 +1,4 @@
-//! Compiles the call of the system's resolver.
+//! Compiles `search.c`, the C wrapper that calls the system's DNS resolver.
 fn main() {
     println!("cargo::rerun-if-changed=src/resolver/search.c");
     cc::Build::new().file("src/resolver/search.c").compile("search");

@@ -49,7 +49,7 @@ use crate::{
 /// Resolves when the node is to stop cleanly.
 pub type Stop = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// May put something around the replica. Tests inject bugs in this way.
+/// A hook that can wrap the replica before the driver gets it. Tests use it to inject bugs.
 pub type Wrap<'a> = Box<dyn FnOnce(Replica) -> Box<dyn Step> + 'a>;
 
 /// Runs a node until it is stopped or cannot go on.
@@ -109,7 +109,7 @@ async fn repair_is_ordered(config: &Config, host: &Host, handle: &Handle) {
     }
 }
 
-/// A member that runs as soon as its driver is polled.
+/// A member that is fully set up. It begins to run when its driver is first polled.
 struct Started {
     driver: Driver,
     handle: Handle,
@@ -171,7 +171,8 @@ async fn start(config: &Config, host: &Host, wrap: Wrap<'_>) -> Result<Started, 
     Ok(Started { driver, handle, shutdown })
 }
 
-/// Works out how a data directory that has no identity yet came to be.
+/// Determines the origin of a data directory that has no identity yet: it was created with the cluster, taken over from
+/// etcd, or created when the member joined.
 fn beginning(metadata: Metadata, recovered: &Recovered) -> Beginning {
     let state = &recovered.snapshot.0;
     // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
@@ -185,7 +186,7 @@ fn beginning(metadata: Metadata, recovered: &Recovered) -> Beginning {
 }
 
 fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica) -> Overview {
-    // As in etcd, a request may wait for two elections.
+    // As in etcd, the request timeout includes two election timeouts.
     let mut limits = config.limits;
     limits.request_timeout_ms += 2 * config.election_ms;
     let issuer = Issuer::new(config.auth.clone(), host.secret, replica.status().committed);
@@ -421,7 +422,7 @@ async fn announce(host: Host, handle: Handle, accepts_clients: impl Future<Outpu
     }
 }
 
-/// Notifies streams that need a leader once this member has known none for three election timeouts, as etcd's
+/// Notifies the streams that require a leader when this member has had no leader for three election timeouts, as etcd's
 /// `monitorLeader` does.
 async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<Notify>) {
     let mut timeouts = 0;

@@ -1,4 +1,4 @@
-//! Finds the initial members, in the way that the flags ask for.
+//! Finds the cluster's initial members, using the discovery method that the flags select.
 use std::{collections::BTreeSet, mem::replace, time::Duration};
 
 use detcd_core::state_machine::membership::Member;

@@ -2,8 +2,8 @@
 //!
 //! That image had `/` as its working directory, whereas the current image has the same working directory as etcd's. If
 //! a member's relative paths lead to existing data when resolved from `/`, the member keeps running in `/`, because it
-//! would otherwise serve an empty store. A new member also runs in `/` if only that puts its data on a volume, because
-//! the data would otherwise be lost with the container.
+//! would otherwise serve an empty store. A new member also runs in `/` if that is the only way for its data to end up
+//! on a volume, because the data would otherwise be lost with the container.
 use std::{
     env, fs, io,
     os::unix::fs::MetadataExt,
@@ -75,8 +75,8 @@ fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<()
     Ok(())
 }
 
-/// Returns the directory `member` in the data directory, or the WAL directory, whichever is the first with a relative
-/// path. Returns `None` if both are absolute, so that the working directory does not matter.
+/// Returns `DATA_DIR/member` if that path is relative, or else the WAL directory if that is relative. Returns `None` if
+/// both are absolute, in which case the working directory does not matter.
 fn relative_data(config: &Config) -> Option<PathBuf> {
     [config.data_dir.join("member"), config.wal_dir()].into_iter().find(|path| path.is_relative())
 }

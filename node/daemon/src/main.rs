@@ -1,5 +1,5 @@
-//! `detcd`: runs one node as a process, as a replacement for etcd. It is also etcd's client and its tool for files, see
-//! `tools`.
+//! `detcd`: runs one node as a process, as a replacement for etcd. The same binary also replaces `etcdctl` and
+//! `etcdutl` (see `detcd_tools`).
 //!
 //! It turns flags into a [`Config`](detcd_node::config::Config), and files, sockets and clock into a
 //! [`Host`](detcd_node::runtime::host::Host). One thread runs the node, and `threads` says what runs elsewhere. WAL
@@ -37,7 +37,7 @@ use self::{
 
 /// The limit on open files to assume if it cannot be read. Every system allows this many.
 const FILES_MAX_FALLBACK: u64 = 1_024;
-/// The files that the runtime of a thread for connections keeps open.
+/// The number of file descriptors that each connection thread's runtime keeps open.
 const FILES_OF_THREAD: u64 = 4;
 /// The number of connection threads is capped at the open-file limit divided by this number, so that the threads' own
 /// files use only a small share of that limit.
@@ -184,7 +184,7 @@ fn start_again() -> String {
     format!("cannot start {} again: {error}; start this member by hand, then its repair begins", program.display())
 }
 
-/// Waits for a signal to stop, and returns it.
+/// Waits for SIGTERM or SIGINT, and returns the signal's number.
 fn stop_signal() -> impl Future<Output = i32> {
     let listen = |kind: SignalKind| signal(kind).expect("the runtime drives signals");
     let (mut term, mut int) = (listen(SignalKind::terminate()), listen(SignalKind::interrupt()));
@@ -201,7 +201,8 @@ fn start_default_log() {
     log::start(&LogOptions::default()).expect("standard error is open");
 }
 
-/// Reports an error in the flags. It uses the default log, because the flags about logging may be the wrong ones.
+/// Reports an error in the flags. It uses the default log settings, because the error may be in the logging flags
+/// themselves.
 fn fail_before_log(error: &str) -> ExitCode {
     start_default_log();
     fatal::of_flags(error);
@@ -251,7 +252,8 @@ fn restore_default(signal: i32) {
     unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
-/// Returns the output of `--version`. Tools parse the first line; etcd prints the other three, too.
+/// Returns the output of `--version`. Tools parse the first line. The other three lines are included because etcd
+/// prints them.
 fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: detcd-{}\nGo Version: none, this is Rust\nGo OS/Arch: {}/{}\n",

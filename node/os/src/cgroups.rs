@@ -27,7 +27,8 @@ pub fn memory() -> Option<Memory> {
     Some(Memory { used, max, limit: limit.display().to_string() })
 }
 
-/// Returns the smallest limit in bytes, and its file. `root` has the directories `proc` and `sys`.
+/// Returns the smallest memory limit in bytes, and the file that sets it. `root` is the directory that contains `proc`
+/// and `sys`.
 fn smallest_limit(root: &Path) -> Option<(u64, PathBuf)> {
     let read = |name: &str| fs::read_to_string(root.join("proc/self").join(name)).ok();
     let (groups, mounts) = (read("cgroup")?, read("mountinfo")?);

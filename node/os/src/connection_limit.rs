@@ -1,4 +1,4 @@
-//! Limits the number of accepted connections, so that the member keeps the files that it needs for its log and its own
+//! Limits the number of accepted connections, so that the member keeps enough file descriptors for its WAL and its own
 //! connections. Beyond the limit callers wait to be accepted, as in etcd's `transport.LimitListener`.
 //!
 //! A connection holds a permit from before it is accepted until it is closed, so also during its TLS handshake.
@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::socket::{Acceptor, Socket};
 
-/// The time between two lines about a listener that is at its limit.
+/// The minimum interval between log messages that report that a listener is at its limit.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct ConnectionLimit {
@@ -110,7 +110,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Gives the permit to its connection, which holds it until it is dropped.
+    /// Attaches the permit to a connection, so that the permit is released when the connection is dropped.
     pub fn attach(self, io: Io, origin: Origin) -> (Io, Origin) {
         let origin = Origin { is_crowded: self.is_crowded, ..origin };
         (Box::new(Pin::new(LimitedStream { io, _permit: self })), origin)

@@ -61,7 +61,7 @@ impl Files {
     }
 }
 
-/// Repeats an operation that writes until the disk has room for it.
+/// Runs `write`, and retries it while the disk is full. Gives up once `is_stopping` is set.
 fn when_there_is_room(is_stopping: &AtomicBool, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     let mut has_waited = false;
     loop {
@@ -229,8 +229,9 @@ pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     if range.is_empty() { Ok(()) } else { sync_range(file, range.start, range.end - range.start, and_wait) }
 }
 
-/// Returns the range of the file whose writeback to wait for, after a write of `len` bytes at `offset`. The file is
-/// written from its beginning and without gaps, so earlier calls have already waited for everything before this range.
+/// After a write of `len` bytes at `offset`, the caller must wait for the writeback of an earlier range. Returns that
+/// range. The file is written from its beginning and without gaps, so earlier calls have already waited for everything
+/// before this range.
 fn range_to_wait_for(offset: u64, len: u64) -> Range<u64> {
     offset.saturating_sub(WRITE_BEHIND_BYTES_MAX)..(offset + len).saturating_sub(WRITE_BEHIND_BYTES_MAX)
 }
@@ -264,7 +265,7 @@ struct OpenFile {
     log: mpsc::Sender<Job>,
     /// The length up to which space was reserved.
     reserved: Arc<AtomicU64>,
-    /// The offset from which on the file has never been written.
+    /// The end of the written part of the file. Nothing at or after this offset has ever been written.
     written: AtomicU64,
     is_stopping: Arc<AtomicBool>,
 }

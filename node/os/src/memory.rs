@@ -1,4 +1,4 @@
-//! The allocator, and when it returns freed memory to the operating system.
+//! Configures the allocator, and controls when it returns freed memory to the operating system.
 //!
 //! Returning a few hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it. That is
 //! often the thread that runs the node, so every request would wait. jemalloc has background threads for this.

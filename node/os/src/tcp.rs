@@ -22,7 +22,7 @@ const PROBE_SECONDS: libc::c_int = TCP_PROBE_SECONDS as libc::c_int;
 /// because thousands of clients may connect at once after a restart. The kernel caps it at `net.core.somaxconn`.
 const WAITING_MAX: u32 = 65_535;
 
-/// Returns the addresses of `host:port`. The host may have a zone of IPv6, as in `[fe80::1%eth0]:2380`.
+/// Returns the addresses of `host:port`. The host may have an IPv6 zone, as in `[fe80::1%eth0]:2380`.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     match with_zone(address) {
         Some((ip, zone, port)) => Ok(vec![SocketAddrV6::new(ip, port, 0, interface(zone)?).into()]),
@@ -36,7 +36,8 @@ fn with_zone(address: &str) -> Option<(Ipv6Addr, &str, u16)> {
     Some((ip.parse().ok()?, zone, port.parse().ok()?))
 }
 
-/// As in Go's `ipv6ZoneCache.index`, a zone is the name of an interface, or else its number.
+/// Returns the interface index for an IPv6 zone. As in Go's `ipv6ZoneCache.index`, the zone is tried first as an
+/// interface name, and then as a number.
 fn interface(zone: &str) -> io::Result<u32> {
     let name = CString::new(zone)?;
     // SAFETY: the name ends with a zero byte, and the function only reads it.

@@ -4,8 +4,8 @@
 //!   connection stays on one thread. On one or two cores the node's thread serves them, because waking another thread
 //!   costs more than it saves.
 //! - Long reads run at low priority. Long writes do not, because other calls wait for them.
-//! - No long read begins during a preview, because the kernel gives each new thread a whole time slice, however low its
-//!   priority is.
+//! - No long read begins while the preview of a long write is being computed, because the kernel gives each new thread
+//!   a whole time slice, however low its priority is.
 use std::{
     io,
     sync::{
@@ -29,7 +29,8 @@ pub struct SystemThreads {
     /// The runtimes that serve connections. Empty if the node's own runtime does.
     connections: Vec<Handle>,
     next: AtomicUsize,
-    /// This lock is held for writing during a preview, which keeps long reads from starting.
+    /// This lock is held for writing while the preview of a long write is computed. That keeps long reads from
+    /// starting.
     previewing: Arc<RwLock<()>>,
 }
 

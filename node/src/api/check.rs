@@ -50,8 +50,8 @@ pub fn operations(txn: &TxnRequest, ops_max: usize) -> Result<(), RequestError> 
     nested_operations(txn, ops_max, TXN_DEPTH_MAX)
 }
 
-/// Checks one level of a transaction. The limit for a nested transaction is its parent's limit minus the length of the
-/// parent's longest list.
+/// Checks one level of a transaction. A nested transaction gets its parent's limit on operations, minus the length of
+/// the parent's longest list (`compare`, `success` or `failure`).
 fn nested_operations(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), RequestError> {
     let most = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     if most > ops_max || depth == 0 {
@@ -143,7 +143,8 @@ impl<'a> Deleted<'a> {
         self.keys.contains(key) || self.ranges.range(..=key).next_back().is_some_and(|(_, end)| key < *end)
     }
 
-    /// Adds the smaller set to the larger one, so that deep nesting stays cheap.
+    /// Merges `other` into `self`. The smaller set is always inserted into the larger one, so that deep nesting stays
+    /// cheap.
     fn merge(&mut self, mut other: Deleted<'a>) {
         merge(&mut self.keys, other.keys);
         if other.ranges.len() > self.ranges.len() {

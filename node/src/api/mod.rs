@@ -57,7 +57,7 @@ type Applied = Result<(ResponseHeader, Response), RequestError>;
 
 /// The metadata key with which a client can tag a request. The node's events about the request carry the tag.
 pub const TRACE_KEY: &str = "detcd-trace";
-/// The interval between two checks whether there is a leader, after the start.
+/// The interval at which a waiting call checks whether this member has learned of its first leader since it started.
 const FIRST_LEADER_CHECK: Duration = Duration::from_millis(20);
 
 /// The state that all services share.
@@ -68,7 +68,7 @@ pub struct Api {
     pub checker: Checker,
     pub pages: Arc<Pages>,
     pub passwords: Passwords,
-    /// The user that this connection's client certificate names.
+    /// The user name in this connection's client certificate.
     pub certificate_name: Option<Arc<str>>,
     pub txn_ops_max: usize,
     /// The shortest TTL of a lease that is granted through this member, in seconds.
@@ -194,7 +194,7 @@ impl Api {
         trace: TraceId,
     ) -> Applied {
         // If time runs out before the command is proposed, return an error that tells the client that nothing was
-        // written. After a timeout error the client could not know that.
+        // written. A timeout error would leave the client unsure whether the write happened.
         let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
         deadline.limit(pin!(self.check_space(&admitted)), RequestError::NoSpace).await?;
         let answer =

@@ -13,7 +13,7 @@ pub fn pages() -> Vec<&'static str> {
     pages::paths().collect()
 }
 
-/// Returns the profiles on the port for clients.
+/// Returns the paths of the profiling endpoints on the client port.
 pub fn profiles() -> &'static [&'static str] {
     &api::web::profiles::PATHS
 }

@@ -35,7 +35,8 @@ use crate::{
     runtime::{host::Listener, poll_on_wake::poll_on_wake, spawner::Spawner, timer::NodeTimer},
 };
 
-/// Accepts clients until the member is about to stop. Silent and dead connections are closed.
+/// Accepts clients until the member is about to stop. Connections that send no request in time, or that stop
+/// responding, are closed.
 pub async fn serve(
     api: Api,
     mut listener: Box<dyn Listener>,

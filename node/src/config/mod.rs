@@ -58,7 +58,8 @@ pub struct Config {
     pub snapshots_kept: usize,
     /// A checkpoint is due when the log since the last one exceeds both this many bytes and a quarter of the data.
     pub checkpoint_bytes: u64,
-    /// If set, a checkpoint is also due after this many applied entries.
+    /// If set, this replaces `checkpoint_bytes`: a checkpoint is due when more than this many entries have been applied
+    /// since the last one.
     pub checkpoint_entries: Option<u64>,
     pub limits: Limits,
     /// The value of `--max-request-bytes` as the operator set it. The limit that applies is
@@ -79,7 +80,7 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     /// Whether this member asks for pre-votes before it begins an election.
     pub pre_vote: bool,
-    /// The most learners that the cluster may have after an addition through this member.
+    /// The maximum number of learners in the cluster. This member rejects a request to add a learner beyond it.
     pub learners_max: usize,
     pub keep_alive: KeepAlive,
     pub web: WebAccess,
@@ -106,9 +107,9 @@ pub struct Feature {
 pub struct CorruptionChecks {
     /// Whether the member checks its data before it serves clients.
     pub at_start: bool,
-    /// The time between two checks of the current data by the leader.
+    /// The interval at which the leader compares the members' current data.
     pub interval: Option<Duration>,
-    /// The time between two checks of the last compactions by the leader.
+    /// The interval at which the leader compares the members' hashes of recent compactions.
     pub compactions_interval: Option<Duration>,
 }
 

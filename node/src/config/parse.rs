@@ -26,7 +26,7 @@ fn is_address(text: &str) -> bool {
     is_host && port.parse::<u16>().is_ok()
 }
 
-/// Returns the `host:port` of a URL as sockets take it. A URL has `%25` in place of the `%` before a zone of IPv6 (RFC
+/// Returns the `host:port` of a URL as sockets take it. A URL has `%25` in place of the `%` before an IPv6 zone (RFC
 /// 6874).
 pub fn unescape_zone(address: &str) -> Cow<'_, str> {
     match address.split_once('%').filter(|_| address.starts_with('[')) {
@@ -46,7 +46,7 @@ pub fn host_of(address: &str) -> &str {
     }
 }
 
-/// `host:port` for a header. As in Go's `removeZone`, the zone is left out.
+/// Returns `host:port` without its IPv6 zone, for use in an HTTP header, as Go's `removeZone` does.
 pub fn without_zone(address: &str) -> Cow<'_, str> {
     match (address.find('%'), address.rfind(']')) {
         (Some(zone), Some(end)) if zone < end => [&address[..zone], &address[end..]].concat().into(),

@@ -1,4 +1,5 @@
-//! The flight recorder: gives each input of a replica to a [`Tape`], from which any thread can take a recording.
+//! The flight recorder. It stores each input of a replica in a [`Tape`], an in-memory buffer from which any thread can
+//! take a recording.
 use std::{sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -31,13 +32,13 @@ impl FlightRecorder {
         FlightRecorder { tape: Arc::default(), bounds, mask, clock }
     }
 
-    /// Begins to record a replica that has not taken a step.
+    /// Wraps a replica so that its inputs are recorded. The replica must not have taken a step yet.
     pub fn wrap(&self, replica: Replica) -> Recorded {
         *self.tape.lock() = Some(Tape::new(&replica, self.bounds, self.mask.clone()));
         Recorded { replica, recorder: self.clone() }
     }
 
-    /// See [`Tape::reserve`]. Call this after [`FlightRecorder::wrap`].
+    /// Allocates the tape's memory in advance (see [`Tape::reserve`]). Call this after [`FlightRecorder::wrap`].
     pub fn reserve(&self) {
         self.with_tape(Tape::reserve);
     }

@@ -137,7 +137,7 @@ pub struct Driver {
     /// Whether the last WAL write before an orderly exit has been started. That write includes all buffered records for
     /// which no fsync was requested.
     flushed: bool,
-    /// Inputs that the last iteration left to the next one, because it had no time for them.
+    /// Inputs that the previous iteration took from the inbox but had no time to handle.
     inputs: VecDeque<DriverInput>,
     outputs: Vec<Output>,
     /// The driver's place in [`Handle::watch_fair_queue`].
@@ -446,7 +446,7 @@ impl Driver {
         background::discard(self.replica);
     }
 
-    /// Returns whether the run ends in an orderly way, so that everything must reach the disk first.
+    /// Returns whether the member was stopped or removed. It must then flush everything to disk before it exits.
     fn is_orderly_exit(&self) -> bool {
         matches!(self.exit, Some(ExitReason::Stopped | ExitReason::Failed(Failure::Removed { .. })))
     }
@@ -525,7 +525,7 @@ impl Driver {
         true
     }
 
-    /// Ends the run once the last write is done. After an orderly exit the last write includes everything.
+    /// Takes the exit reason once the last WAL write is done. In an orderly exit, that write flushes all records.
     fn take_exit(&mut self, cx: &mut Context<'_>) -> Option<ExitReason> {
         let done = match &self.exit {
             None => false,

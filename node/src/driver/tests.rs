@@ -66,7 +66,7 @@ struct Node {
 }
 
 impl Node {
-    /// Returns a driver with a stub that has applied one entry of `committed`.
+    /// Creates a driver whose stub replica has applied one entry and has the commit index `committed`.
     async fn new(committed: Index) -> Node {
         let config = Config { checkpoint_entries: Some(0), ..Config::new("n1", "/data") };
         let (disk, notes) = (Arc::<Memory>::default(), Arc::<Notes>::default());
@@ -96,7 +96,8 @@ impl Node {
     }
 }
 
-/// Returns whether a checkpoint that is due begins during a WAL write, with entries up to `committed` still to apply.
+/// Returns whether the driver starts a due checkpoint while a WAL write is in progress. The replica has yet to apply
+/// the entries up to `committed`.
 async fn begins_a_checkpoint(committed: Index) -> bool {
     let mut node = Node::new(committed).await;
     node.disk.stuck.store(true, Relaxed);

@@ -34,7 +34,8 @@ impl Views {
         self.view = None;
     }
 
-    /// Call this after each step, before its outputs.
+    /// Drops the preview once `state` has caught up with it, and answers the readers whose index is now applied. Call
+    /// this after each step of the replica, before handling the step's outputs.
     pub fn follow(&mut self, state: &StateMachine) {
         // Free the preview on another thread, because it may hold the last reference to the store from before the long
         // command.

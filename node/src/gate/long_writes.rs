@@ -1,5 +1,5 @@
-//! Passes a write that takes long to apply, or has many bytes, through this member's queues
-//! (`long_work/write_queues.rs`). The waiting and the write together get one request timeout.
+//! Writes that are large or slow to apply must pass through this member's queues (`long_work/write_queues.rs`). The
+//! waiting and the write together get one request timeout.
 use std::{pin::pin, time::Duration};
 
 use detcd_core::{
@@ -60,7 +60,8 @@ impl Gate {
         let work_max = self.handle.limits.parallel_write_work_max;
         let work = match command.work_without_state(work_max) {
             Some(work) => work,
-            // A preview is good enough for an estimate.
+            // The view may be only a preview (a partial state during a long command), which is enough to estimate the
+            // work.
             None => self.handle.view_for(Action::Inspect).await?.work(command, false),
         };
         if work > work_max {

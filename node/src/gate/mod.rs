@@ -133,7 +133,7 @@ impl Gate {
     /// Like [`Gate::serializable_view`], but without the permission check. The view is new enough to know the client's
     /// token.
     async fn unchecked_local_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
-        // Inspection does not wait, so that operators can watch a member catch up.
+        // `Inspect` does not wait for the member to be ready, so that operators can watch it catch up.
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
         }
@@ -270,8 +270,8 @@ impl Gate {
             Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
-            // Return an error that tells the client that nothing was proposed. After a timeout error the client could
-            // not know that.
+            // Return an error that tells the client that nothing was proposed. A timeout error would leave the client
+            // unsure whether the change happened.
             Err(_) => Err(RequestError::NoLeader),
         }
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 /// The shortest time between two log lines about one connection.
 const CONNECTION_PAUSE: Duration = Duration::from_secs(60);
-/// The average time between two lines about all connections together.
+/// The minimum average interval between log lines, counted over all connections.
 const MEMBER_PAUSE: Duration = Duration::from_secs(1);
 /// The most lines that may come at once.
 const BURST: u32 = 20;

@@ -1,4 +1,5 @@
-//! Tests which calls wait while the driver has only a preview.
+//! Tests which calls must wait while a long command is being applied, when the driver can offer only a preview (a
+//! partial state).
 use std::{
     collections::VecDeque,
     pin::pin,

@@ -1,5 +1,5 @@
-//! A stream of watches. As in etcd, a watch is checked when it is created, and keeps running if its user loses the
-//! permission.
+//! A stream of watches. As in etcd, permissions are checked when a watch is created, and the watch keeps running if its
+//! user loses the permission.
 use std::sync::Arc;
 
 use detcd_core::{
@@ -79,9 +79,9 @@ impl Watches {
         self.gate.handle.is_full()
     }
 
-    /// Returns whether a watch was permitted on the basis of outdated users and roles, because they had changed while
-    /// this member was down. If so, the stream must end before it sends another update. Call this after taking the
-    /// updates from the queue.
+    /// Returns whether a watch was permitted on the basis of outdated users and roles. That can happen if users or
+    /// roles changed while this member was down. In that case the stream must end before it sends another update. Call
+    /// this after taking the updates from the queue.
     pub fn is_outdated(&self) -> bool {
         let Some(then) = &self.admitted_early_by else { return false };
         let present = self.gate.handle.auth();

@@ -1,4 +1,5 @@
-//! Reads the deferred ranges of a transaction, up to a limit on its answer.
+//! Reads the ranges of a transaction that were deferred until after it was applied, and limits the total number of
+//! records that they return.
 use detcd_core::{limits::ANSWER_RECORDS_MAX, state_machine::Response as Outcome};
 use tonic::Status;
 

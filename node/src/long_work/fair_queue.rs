@@ -1,5 +1,5 @@
-//! Limits how long work for thousands of clients can keep a thread from everything else. Such work includes sending
-//! large answers and watch events, long writes to sockets, and opening and closing watch streams and connections.
+//! Limits how long work for thousands of clients can monopolise a thread. Such work includes sending large answers and
+//! watch events, long writes to sockets, and opening and closing watch streams and connections.
 //!
 //! One thread serves many connections, and each task there runs until it has to wait. If a thousand clients each
 //! received 64 KiB, all others would wait for a thousand such tasks. So only a limited number of bytes is sent in a
@@ -12,7 +12,7 @@
 //!
 //! If the thread had to wait for a CPU during a round, other threads or processes need that CPU too, so the next round
 //! begins after a pause. The kernel favours threads that have slept, so whatever arrives during the pause is handled
-//! sooner. The driver pauses in the same way between steps that only watches wait for.
+//! sooner. The driver pauses in the same way between its background steps for watches.
 use std::{
     collections::BTreeMap,
     future::poll_fn,
@@ -53,7 +53,7 @@ struct Rounds {
     allowed: u64,
     /// The waiting tasks, by their position in the queue.
     waiting: BTreeMap<u64, Waker>,
-    /// Whether there is a task that begins the next round.
+    /// Whether the background task that starts each round is running.
     is_running: bool,
 }
 
@@ -101,7 +101,8 @@ impl FairQueue {
         Poll::Pending
     }
 
-    /// Waits for a turn to do work that takes as long as sending this many bytes.
+    /// Waits for the caller's turn. `bytes` is the cost of its work, expressed as the number of bytes that could be
+    /// sent in the same time.
     pub async fn wait(&self, bytes: usize) {
         let mut place = Place::default();
         poll_fn(|cx| self.poll(&mut place, bytes, cx)).await;

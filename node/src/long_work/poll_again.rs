@@ -3,7 +3,8 @@ use std::{pin::pin, task::Context};
 
 use crate::runtime::tasks;
 
-/// Asks the runtime to poll the calling task again: after the others that are ready, and after it has looked for I/O.
+/// Asks the runtime to poll the calling task again, but only after it has run the other ready tasks and checked for
+/// I/O.
 ///
 /// tokio looks for I/O when no task is ready, and otherwise after 61 polls. So a task that only wakes itself keeps
 /// requests and heartbeats waiting for up to 61 of its polls.

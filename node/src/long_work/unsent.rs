@@ -5,8 +5,8 @@
 //! needs room for two encoded chunks, because that many can wait in its connection. Short answers are not counted.
 //!
 //! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So a
-//! client that does not read can delay the answers of other clients only if those are very large. A connection is
-//! closed if its client reads none of its waiting answers for a while.
+//! client that does not read can delay the answers of other clients only if those answers are very large. A connection
+//! is closed if its client reads none of its waiting answers for a while.
 use std::{
     pin::pin,
     sync::{
@@ -24,16 +24,16 @@ use futures::{Stream, future::select, stream::poll_fn};
 use super::budget::{Budget, Permit};
 use crate::runtime::host::Clock;
 
-/// The room for the answers of one connection. Clones share it.
+/// The memory budget for one connection's unsent answers. Clones share it.
 #[derive(Clone)]
 pub struct Unsent {
-    /// The room that all connections share, in bytes.
+    /// The memory budget that all connections share, in bytes.
     shared: Budget,
     connection: Arc<Connection>,
 }
 
 struct Connection {
-    /// The room that this connection has to itself, in bytes.
+    /// The memory budget that this connection has to itself, in bytes.
     own: Budget,
     /// The number of answer parts that were made for the client so far.
     made: AtomicUsize,
@@ -41,7 +41,7 @@ struct Connection {
     taken: AtomicUsize,
 }
 
-/// Room for one answer. It is free again when the answer and all of its chunks are gone.
+/// Memory reserved for one answer. It is released when the answer and all its chunks have been dropped.
 pub struct Room {
     permit: Permit,
     connection: Arc<Connection>,
@@ -98,7 +98,8 @@ impl Unsent {
         Unsent { connection: Connection::new(), ..self.clone() }
     }
 
-    /// Waits for room for this many bytes. An answer that is larger than the shared room waits for all of it.
+    /// Waits until `bytes` bytes can be reserved for an answer. An answer that exceeds the shared budget waits until it
+    /// can reserve that whole budget.
     pub async fn room(&self, bytes: usize) -> Room {
         let shared = self.shared.acquire(bytes);
         let permit = if bytes > UNSENT_BYTES_PER_CONNECTION_MAX {
@@ -120,7 +121,8 @@ impl Unsent {
         drop(Part::new(&self.connection));
     }
 
-    /// Counts each message of a stream as taken when the next one is asked for.
+    /// Wraps a stream to track whether the client is reading it. Each message counts as unsent until the stream is
+    /// polled for the next message.
     pub fn count<S: Stream>(&self, messages: S) -> impl Stream<Item = S::Item> + use<S> {
         let (mut messages, connection, mut last) = (Box::pin(messages), self.connection.clone(), None);
         poll_fn(move |cx| {
@@ -131,8 +133,8 @@ impl Unsent {
         })
     }
 
-    /// Resolves once the client has taken no part of an answer for [`ANSWER_TIMEOUT_MS`], even though one was waiting
-    /// for it.
+    /// Resolves once the client has taken no part of an answer for [`ANSWER_TIMEOUT_MS`], even though a part was
+    /// waiting for it.
     pub async fn abandoned(&self, clock: &dyn Clock) {
         let mut before = None;
         loop {
@@ -155,7 +157,7 @@ impl Connection {
 }
 
 impl Room {
-    /// Gives back all room beyond this many bytes.
+    /// Reduces the reservation to at most `bytes` bytes.
     pub fn shrink(&mut self, bytes: usize) {
         self.permit.shrink(bytes);
     }

@@ -1,4 +1,4 @@
-//! Queues a member's long writes and large writes before they enter the log, because everything after them in the log
+//! Queues writes that are large or slow to apply before they enter the log, because everything after them in the log
 //! has to wait for them.
 //!
 //! Transactions with many operations also wait before they are decoded. A decoded transaction takes up to 30 times the
@@ -14,7 +14,8 @@ use futures::future::{Either, select};
 
 use super::budget::{Budget, Permit};
 
-/// The most bytes of messages with many operations that are decoded at a time. A single message may exceed it.
+/// The limit on the total encoded size of the many-operation transactions that are decoded at a time, in bytes. A
+/// single transaction may exceed it.
 const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
 
 /// The queues that all connections of a member share.
@@ -46,7 +47,7 @@ impl Default for WriteQueues {
     fn default() -> WriteQueues {
         let memory = || Budget::new(WAITING_WRITES_BYTES_MAX);
         let of_writes = memory();
-        // Messages that wait to be decoded have a memory budget of their own. If they shared that of the waiting
+        // Messages that wait to be decoded have a memory budget of their own. If they shared the budget of the waiting
         // writes, they could use it up and block the very transaction that they are waiting for.
         let decoding = || Budgets { in_flight: Budget::new(DECODED_TXNS_BYTES_MAX), waiting: memory() };
         WriteQueues {

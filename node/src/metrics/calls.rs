@@ -151,7 +151,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// Measures the call if the metrics are extensive, as etcd does.
+    /// Counts the start of a call. As in etcd, the call's duration is measured only with `--metrics=extensive`.
     pub fn begin(metrics: Arc<Metrics>, clock: &Arc<dyn Clock>, method: Method) -> Call {
         metrics.calls.started(method);
         let begun = metrics.is_extensive.then(|| (clock.clone(), clock.now()));

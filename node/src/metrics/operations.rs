@@ -81,7 +81,7 @@ impl Operations {
     }
 }
 
-/// Records the time until it is dropped.
+/// Measures the time from its creation until it is dropped, and records that time in a histogram.
 pub struct Timer<B: Bounds> {
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,

@@ -40,7 +40,8 @@ impl Requests {
         true
     }
 
-    /// Returns the name under which this version is counted from now on.
+    /// Adds counters for a client version, and returns their label. The label is [`OTHER`] if `name` is not a valid
+    /// version, or if there are too many versions already.
     fn add<'a>(&self, name: &'a str) -> &'a str {
         let is_version = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-+_".contains(c));
         let mut versions = self.0.write();

@@ -4,7 +4,7 @@ use std::{io, path::Path, sync::Arc};
 use super::{Fsyncs, Metrics, Operations, Timer, histogram::Histogram};
 use crate::runtime::host::{BoxFuture, Clock, Disk, File, Lock, Open};
 
-/// A disk whose new `.snap` and `.db` files are measured.
+/// A disk wrapper that times the fsyncs of newly created `.snap` and `.db` files.
 pub struct MeasuredDisk {
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,

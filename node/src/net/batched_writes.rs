@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection::SHORT_BYTES_MAX;
 
-/// The size limit of a batch that contains a long write, which is room for seven HTTP/2 frames. A batch of short writes
-/// has a lower limit, so that it never has to wait for a turn in the fair queue.
+/// The size limit of a batch that contains a long write. It leaves room for seven HTTP/2 frames. A batch of short
+/// writes has a lower limit, so that it never has to wait for a turn in the fair queue.
 const LONG_BYTES_MAX: usize = 120 << 10;
 /// A write of more bytes than this is not copied into the batch.
 const COPIED_BYTES_MAX: usize = 32 << 10;

@@ -20,9 +20,9 @@ use crate::{
 
 /// Writes of up to this many bytes do not wait for a turn in the fair queue.
 pub const SHORT_BYTES_MAX: usize = 8 << 10;
-/// The size above which a write is very long, so that each partial write counts as progress of the client. Only a
-/// message that must stay in one chunk is this long. All other answers are split into parts, and their progress is
-/// counted part by part.
+/// For a write of more than this many bytes, each partial write is recorded as a sign that the client is still reading.
+/// Only a message that must stay in one chunk is this long. All other answers are split into parts, and their progress
+/// is counted part by part.
 const PART_BYTES_MAX: usize = 128 << 10;
 /// In the fair queue, closing a connection counts as this many bytes, because it takes about 50 microseconds to close a
 /// socket.
@@ -32,7 +32,8 @@ const FIRST_POLLS: usize = 8;
 /// In the fair queue, each of the first [`FIRST_POLLS`] polls of a connection counts as this many bytes.
 const FIRST_POLL_BYTES: usize = 24 << 10;
 
-/// Serves a connection. At first it takes turns with other new ones, because thousands of clients may connect at once.
+/// Runs a connection's future. Each of its first [`FIRST_POLLS`] polls waits for a turn in the fair queue, because
+/// thousands of clients may connect at once.
 pub async fn begin_fairly<C: Future>(connection: C, fair_queue: FairQueue) -> C::Output {
     let (mut connection, mut place, mut polls) = (pin!(connection), Place::default(), 0);
     poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! Reaches a machine that has several addresses or URLs, of which some may be silent.
+//! Connects to a machine that has several addresses or URLs, some of which may never respond.
 use std::{pin::pin, time::Duration};
 
 use futures::{
@@ -9,13 +9,13 @@ use futures::{
 
 use crate::runtime::host::{BoxFuture, Sleep};
 
-/// The time that an attempt has before the next one begins beside it (the value that RFC 8305 recommends).
+/// The time to wait for an attempt before starting the next attempt in parallel, as RFC 8305 recommends.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Returns the first success of these attempts, or else the error of the first attempt. Returns `None` if there are
-/// none.
+/// Runs the attempts, and returns the first successful result. If all fail, returns the first attempt's error. Returns
+/// `None` if `attempts` is empty.
 ///
-/// Earlier attempts are preferred, but a silent one does not hold up the next.
+/// The attempts start in order. If one has not ended after [`HEAD_START`], the next starts in parallel.
 pub async fn first_answer<T, E>(
     attempts: Vec<BoxFuture<'_, Result<T, E>>>,
     sleep: impl Fn(Duration) -> Sleep,

@@ -1,4 +1,4 @@
-//! Ends connections whose other side says nothing.
+//! Closes connections on which the other side sends nothing for too long.
 use std::{
     future::Future,
     io,

@@ -1,4 +1,4 @@
-//! Connections, below the protocols of clients and peers: how they begin, write and end.
+//! Connection handling below the client and peer protocols: accepting, writing and closing.
 //!
 //! This module may use `long_work`, `metrics` and `runtime`.
 pub(crate) mod accept;

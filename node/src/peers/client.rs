@@ -46,7 +46,7 @@ impl AskError {
     }
 }
 
-/// Connects to the first of a member's URLs that answers, and returns it.
+/// Connects to the first of a member's URLs that answers. Returns that URL and the connection.
 pub async fn dial<'a>(host: &Host, urls: &'a [String]) -> io::Result<(&'a str, Io)> {
     let mut attempts: Vec<BoxFuture<'_, io::Result<(&str, Io)>>> = Vec::new();
     for url in urls {

@@ -1,7 +1,8 @@
 //! Detects members whose data has been replaced or lost, before any raft message is exchanged.
 //!
 //! Each request for a message stream, and each answer, carries the identities of the data directories that its sender
-//! knows, its own among them ([`IDENTITIES`]). Both sides compare them with what they remember. They are in conflict if
+//! knows, including the sender's own ([`IDENTITIES`]). Both sides compare them with what they remember. They are in
+//! conflict if
 //! - a member was set up anew with its old flags, or from a backup, while others kept running;
 //! - the cluster was set up anew while one of its old members was away.
 //!
@@ -30,8 +31,9 @@ pub const IDENTITIES: &str = "X-Detcd-Identities";
 const RUNS: &str = "X-Detcd-Runs";
 /// The header with the revision at which the sender's log began, if it knows that: see [`DirectoryId::first_revision`].
 const FIRST_REVISION: &str = "X-Detcd-First-Revision";
-/// The header with the members that have run in the sender's cluster, as far as it has applied its log:
-/// `MEMBER,MEMBER`, in hexadecimal. It is sent only by members that have been in the cluster from the beginning.
+/// The header with the members that have run in the sender's cluster, according to the entries that the sender has
+/// applied: `MEMBER,MEMBER`, in hexadecimal. It is sent only by members that have been in the cluster from the
+/// beginning.
 const HAVE_RUN: &str = "X-Detcd-Have-Run";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -92,8 +94,8 @@ fn add_to(context: &Context, headers: &mut HeaderMap) {
     }
 }
 
-/// Returns the identities that the sender of these headers knows, its own among them. The result is empty if it is an
-/// etcd.
+/// Returns the identities that the sender of these headers knows, including the sender's own. The result is empty if
+/// the sender runs etcd.
 pub fn known_to(headers: &HeaderMap) -> Identities {
     headers.get(IDENTITIES).and_then(|header| parse(header.to_str().ok()?)).unwrap_or_default()
 }
@@ -134,8 +136,8 @@ pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers:
 }
 
 /// Returns a conflict if this data directory was just taken over from etcd, but the peer says that this member has
-/// never run. A peer that lags very far behind makes the same claim. It is refused too, until it has caught up or a
-/// quorum has accepted this member.
+/// never run. A peer that lags very far behind makes the same claim. Such a peer is refused too, until it has caught up
+/// or a quorum has accepted this member.
 fn never_ran(own: MemberId, directory: &DirectoryId, headers: &HeaderMap) -> Option<Conflict> {
     let mut have_run = headers.get(HAVE_RUN).filter(|_| directory.is_just_from_etcd())?.to_str().ok()?.split(',');
     (!have_run.any(|id| id == own.to_string())).then_some(Conflict::NeverRan)
@@ -227,7 +229,8 @@ impl Peer {
         *seen = conflict.map(|conflict| Seen { conflict, first, last: now });
     }
 
-    /// Returns the conflict with this peer, if it has lasted for some time and still does.
+    /// Returns the conflict with this peer, if it has lasted for at least `directory_conflict_ms` and is still being
+    /// observed.
     pub(super) fn lasting_conflict(&self, now: Duration, limits: &Limits) -> Option<Conflict> {
         let Seen { conflict, first, last } = (*self.conflict.lock())?;
         let lasts = (last.saturating_sub(first)).as_millis() as u64 >= limits.directory_conflict_ms;
@@ -248,9 +251,9 @@ pub struct Verdict {
 
 /// Decides whether this member is accepted, or must stop.
 ///
-/// A peer that remembers a newer copy of this member's directory proves that this member has lost data. So does a peer
-/// that remembers a different directory, unless a quorum has accepted the current one. In that case the peer is left
-/// over from an older cluster.
+/// A peer that remembers a newer copy of this member's directory proves that this member has lost data. A peer that
+/// remembers a different directory normally proves the same. But if a quorum has accepted the current directory, that
+/// peer is left over from an older cluster.
 ///
 /// If a quorum is in conflict with this member, then this member is the one that is left over.
 ///

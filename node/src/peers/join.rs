@@ -1,5 +1,6 @@
-//! The requests that a member without a log sends to the others in `--initial-cluster` before it takes part. etcd's
-//! counterparts are `GetClusterFromRemotePeers` and `isMemberBootstrapped` in `server/etcdserver/cluster_util.go`.
+//! The requests that a member without a log sends to the other members in `--initial-cluster` before it takes part in
+//! raft. etcd's counterparts are `GetClusterFromRemotePeers` and `isMemberBootstrapped` in
+//! `server/etcdserver/cluster_util.go`.
 //!
 //! - A member that joins (`--initial-cluster-state existing`) asks for the list of members until one list has its own
 //!   peer URLs. A peer whose log lags behind does not list the new member yet, so one answer proves nothing. If the new
@@ -37,7 +38,7 @@ pub struct FoundCluster {
     pub metadata: Metadata,
     pub members: Vec<Member>,
     /// The identities of the members' data directories. They must be remembered before any other peer is contacted.
-    /// Otherwise this member would trust a member that was set up anew, if it met that one first.
+    /// Otherwise, if the first peer contacted had been set up anew, this member would wrongly trust it.
     pub identities: Identities,
 }
 
@@ -80,8 +81,8 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
     }
 }
 
-/// Finds this member's id in the member list of `answer`. `all` has the answers of all peers, including that one. An
-/// error says why `answer` is not enough to establish the id.
+/// Finds this member's id in the member list of `answer`. `all` has the answers of all peers, including `answer`
+/// itself. An error says why `answer` is not enough to establish the id.
 fn own_id(
     answer: &Answer,
     all: &[Result<Answer, AskError>],
@@ -109,7 +110,7 @@ fn own_id(
         return Err(format!("still lists member {id}, which had these URLs before"));
     }
     // Require answers from all peers or from a majority of the members. If the initial member was replaced, at least
-    // one member of any majority knows it.
+    // one member of any majority knows of the replacement.
     let answered = all.iter().flatten().count();
     let is_confirmed = answered == all.len() || 2 * answered > answer.members.len();
     if !name.is_empty() && !is_confirmed && !is_last_round {

@@ -6,13 +6,13 @@
 //! Before raft messages flow, the two compare the data directories that they know of (`identity.rs`). A member whose
 //! disk was replaced is recognised there.
 //!
-//! A peer's messages wait in [`Outgoing`], up to a number of bytes. Beyond it, or while the peer has no stream open,
-//! messages are dropped and the replica is told. Raft sends again what matters.
+//! A peer's messages wait in [`Outgoing`], up to a number of bytes. Beyond that limit, or while the peer has no stream
+//! open, messages are dropped and the replica is told. Raft resends the messages that it still needs.
 //!
 //! Each snapshot is sent in a separate request (`snapshot.rs`), one at a time to each peer.
 //!
-//! A member that joins must talk to peers before its log lists them, and its peers must talk to it before theirs does.
-//! Such peers are *remotes*. They are dialled like members until the log says whether they are.
+//! A member that joins must talk to peers before its log lists them, and its peers must talk to it before their logs
+//! list it. Such peers are *remotes*. They are dialled like members until the log says whether they are members.
 //!
 //! This module may use `config`, `error`, `gate`, `long_work`, `metrics`, `net`, `runtime`, `shared` and `storage`.
 pub mod calls;
@@ -67,7 +67,7 @@ use crate::{
     storage::{directory_id::DirectoryId, snapshots::Snapshots},
 };
 
-/// The oldest version of etcd whose peer protocol this one understands.
+/// The oldest version of etcd whose peer protocol detcd understands.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
 
 /// The leader, and the URLs at which other members reach it.
@@ -88,7 +88,8 @@ pub struct Context {
     pub cluster: ClusterId,
     /// This member's advertised peer URLs, separated by commas.
     pub urls: Arc<str>,
-    /// Identifies this run of the process. A peer that hears of a new run drops the streams of the run before.
+    /// Identifies this run of the process, and changes at each start. A peer that sees a new value closes the streams
+    /// of the previous run.
     run: Arc<str>,
     directory: Arc<DirectoryId>,
     table: Arc<Mutex<PeerTable>>,
@@ -304,8 +305,8 @@ pub struct Peers {
     context: Context,
     membership: Arc<Membership>,
     silence_ticks: u64,
-    /// Members to which a message was dropped. The replica is told at the next tick: if it were told at once, it would
-    /// only send again.
+    /// Members to which a message was dropped. The replica is told only at the next tick, because it would otherwise
+    /// resend the message at once.
     unreachable: Vec<MemberId>,
     /// Clients' proposals for a leader that has no stream from this member yet. After a start it takes a moment until
     /// all members are connected. Raft resends all other messages, but not these.
@@ -337,7 +338,7 @@ impl Peers {
         }
     }
 
-    /// Dials the members of this membership from now on.
+    /// Switches to this membership: dials new members, and disconnects from removed ones.
     pub fn follow(&mut self, membership: &Arc<Membership>) {
         if Arc::ptr_eq(membership, &self.membership) {
             return;
@@ -406,8 +407,8 @@ impl Peers {
         }
     }
 
-    /// Keeps quiet streams alive, ends silent and stuck ones, and stops this member if its data does not belong with
-    /// the others'.
+    /// Sends keep-alives on idle streams, and closes streams on which the peer has stopped sending or reading. Also
+    /// stops this member if conflicts with its peers show that its data does not belong to the cluster.
     pub fn tick(&mut self, handle: &Handle, term: Term) {
         self.retry_proposals(term);
         handle.push_all(self.unreachable.drain(..).map(DriverInput::Unreachable));

@@ -379,7 +379,8 @@ fn check_identity(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result
     identity::check(context, peer, headers).map_err(refusal)
 }
 
-/// Returns whether raft messages may be exchanged with the process that makes a request as `peer`.
+/// Fails unless raft messages may be exchanged with the process that claims to be `peer`. The data directory identities
+/// must agree, and no other process may be answering at the peer's URLs.
 fn check_sender(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(), Rejection> {
     check_identity(context, headers, peer)?;
     let run = headers.get(RUN_HEADER).and_then(|run| run.to_str().ok());

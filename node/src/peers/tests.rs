@@ -216,7 +216,7 @@ fn of_two_processes_of_one_member_only_the_one_at_its_url_gets_a_stream() {
     assert!(incoming.accepts_run("a", second), "no process answers at the URL");
     connected("a", 2 * second);
     assert!(incoming.accepts_run("a", 3 * second));
-    // The peer started again. The stream from the run before is dead, though nothing said so.
+    // The peer has restarted. The stream from its previous run is dead, although it was never closed.
     assert!(incoming.accepts_run("b", 4 * second) && incoming.cut.load(Relaxed));
     connected("b", 5 * second);
     assert!(incoming.accepts_run("b", 6 * second));

@@ -30,7 +30,8 @@ pub struct Host {
     pub probe: Arc<dyn Probe>,
     /// The source of the node's random choices. It differs at every start.
     pub seed: u64,
-    /// The source of tokens and salts. Unlike `seed`, nothing that the node sends may help to guess it.
+    /// The secret from which tokens and salts are derived. Unlike `seed`, it must be impossible to guess from anything
+    /// that the node sends.
     pub secret: [u8; 32],
 }
 
@@ -105,22 +106,23 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 /// An open connection.
 pub type Io = Box<dyn Stream>;
 
-/// The kind of the other side of a connection.
+/// The role of the remote end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionKind {
     Client,
     Peer,
 }
 
-/// Connections. A URL is `http://host:port` or, where the host supports them, one with `https`, `unix` or `unixs`. The
-/// host does the TLS handshakes and verifies certificates, so every stream that it returns is authenticated as
-/// configured. A connect fails if the other machine does not accept it within
+/// The network, for listening and connecting. A URL is `http://host:port` or, where the host supports them, one with
+/// `https`, `unix` or `unixs`. The host does the TLS handshakes and verifies certificates, so every stream that it
+/// returns is authenticated as configured. A connect fails if the other machine does not accept it within
 /// [`Config::peer_connect_timeout`](crate::config::Config::peer_connect_timeout).
 pub trait Net: Send + Sync + 'static {
     fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
     fn connect<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>>;
 
-    /// Returns the address that the host name of a URL stands for, with the URL's port. The default knows no names.
+    /// Returns the address that the host name of a URL stands for, with the URL's port. The default implementation
+    /// resolves no names.
     fn resolve<'a>(&'a self, _url: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
         Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
     }
@@ -130,7 +132,8 @@ pub trait Listener: Send + 'static {
     /// Accepts the next connection. Rejected and silent connections are skipped, and do not delay other connections.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>>;
 
-    /// Like [`Listener::accept`], but also returns what is known about the other side. The default knows nothing.
+    /// Like [`Listener::accept`], but also returns what is known about the other side. The default implementation
+    /// returns an empty [`Origin`].
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async { Ok((self.accept().await?, Origin::default())) })
     }
@@ -161,7 +164,8 @@ pub trait Threads: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Computation {
     Read,
-    /// The preview of a write, which takes a fraction of the write's time.
+    /// Computes the preview of a long write: a partial state from which calls are answered while the write is applied.
+    /// It takes a fraction of the write's time.
     Preview,
     Write,
 }

@@ -8,7 +8,8 @@ use futures::FutureExt;
 
 use super::tasks;
 
-/// hyper's executor. It polls each future once, because one that ends at once needs no task.
+/// hyper's executor. It polls each future once before spawning it, because a future that completes immediately needs no
+/// task.
 #[derive(Clone, Copy)]
 pub struct Spawner;
 

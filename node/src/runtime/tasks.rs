@@ -26,8 +26,8 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Starts a task, and returns a receiver for its result. There is no result if the task panics, or ends with its
-/// process.
+/// Starts a task, and returns a receiver for its result. There is no result if the task panics, or if its process ends
+/// first.
 pub(crate) fn spawn_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Receiver<T> {
     let (sender, result) = oneshot::channel();
     spawn(async move { drop(sender.send(task.await)) });

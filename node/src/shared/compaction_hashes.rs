@@ -19,7 +19,8 @@ pub struct CompactionHashes(Arc<Mutex<Hashes>>);
 struct Hashes {
     /// The hashes of the last compactions, oldest first.
     last: Vec<HistoryHash>,
-    /// Compactions that are still to be hashed: the store after each, and the revision of the one before.
+    /// The compactions that are still to be hashed. Each entry holds the store after the compaction, and the revision
+    /// of the previous compaction.
     waiting: VecDeque<(Store, Revision)>,
     is_computing: bool,
 }
@@ -59,7 +60,7 @@ impl CompactionHashes {
         true
     }
 
-    /// Returns the hash of the compaction at this revision, if it is one of the last. Revision 0 means the current
+    /// Returns the hash of the compaction at this revision, if that hash is still kept. Revision 0 means the current
     /// revision, so it never matches a compaction.
     pub fn get(&self, revision: Revision) -> Option<HistoryHash> {
         let is_wanted = |hash: &HistoryHash| hash.revision == revision && revision != Revision(0);

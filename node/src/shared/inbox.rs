@@ -62,7 +62,8 @@ pub enum DriverInput {
     View {
         reply: Reply<Newest>,
     },
-    /// Like `View`, but for a reader that needs more than a preview.
+    /// Like `View`, but the answer is always the complete state, and never a preview (a partial state during a long
+    /// command).
     WholeView {
         reply: Reply<View>,
     },
@@ -103,7 +104,7 @@ pub enum DriverInput {
         to: MemberId,
         delivered: bool,
     },
-    /// The file of a checkpoint was written, or could not be.
+    /// Writing a checkpoint's file has succeeded or failed.
     Checkpoint {
         index: Index,
         result: io::Result<Written>,
@@ -194,8 +195,8 @@ impl Handle {
         }
     }
 
-    /// Takes all inputs. Swaps the inbox's queue with `into`, which must be empty. So both buffers are used again. The
-    /// driver's waker is registered first, so that any later input wakes the driver.
+    /// Moves all inputs to `into`, which must be empty. The two queues are swapped, so that both allocations are
+    /// reused. The driver's waker is registered first, so that any later input wakes the driver.
     pub(crate) fn drain(&self, cx: &mut Context<'_>, into: &mut VecDeque<DriverInput>) {
         self.inbox.waker.register(cx.waker());
         std::mem::swap(&mut *self.inbox.inputs.lock(), into);

@@ -1,8 +1,8 @@
 //! The view that lets serializable reads proceed without the driver, on any thread and without a lock.
 //!
 //! The driver publishes the view when it pauses, and withdraws it before its next step. So the view includes everything
-//! that this member has answered, and writes never have to copy data because the view shares it. If no reader has asked
-//! for a view, none is published.
+//! that this member has answered, and the published view never forces a write to copy shared data. If no reader has
+//! asked for a view, none is published.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -14,7 +14,7 @@ use detcd_core::state_machine::StateMachine;
 #[derive(Default)]
 pub struct OfferedView {
     view: ArcSwapOption<StateMachine>,
-    /// Whether a reader has come since the last offer.
+    /// Whether a reader has asked for the view since it was last published.
     is_wanted: AtomicBool,
 }
 

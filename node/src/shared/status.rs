@@ -55,8 +55,8 @@ pub struct Overview {
     pub cluster: ClusterId,
     pub compaction_hashes: CompactionHashes,
     pub issuer: Arc<Issuer>,
-    /// The watch streams and the driver's work for watches take turns with each other. Otherwise the driver would make
-    /// events much faster than the streams send them, if one thread runs both.
+    /// The fair queue in which the watch streams take turns with the driver's work for watches. Without it, a driver
+    /// that shares a thread with the streams would produce events much faster than they can send them.
     pub watch_fair_queue: FairQueue,
 }
 
@@ -135,7 +135,7 @@ impl Overview {
         self.shared.has_known_leader.load(Ordering::Relaxed)
     }
 
-    /// Returns whether this member has not yet applied all that it knew to be committed at its start.
+    /// Returns whether this member is still applying the entries that it knew to be committed when it started.
     pub fn is_replaying(&self) -> bool {
         !self.has_caught_up() && self.status().applied < self.committed_at_start()
     }

@@ -51,7 +51,7 @@ pub struct Memory {
     pub reads: Arc<Mutex<Vec<u64>>>,
     /// While set, `write_sync` never completes.
     pub stuck: Arc<AtomicBool>,
-    /// The error of every write while there is no room.
+    /// If set, every write fails with this error, which simulates a full disk.
     pub full: Arc<Mutex<Option<io::ErrorKind>>>,
 }
 
@@ -194,7 +194,8 @@ pub fn snapshot_message(index: u64) -> Message {
     Message::decode(&message.encode_to_vec()).unwrap()
 }
 
-/// A clock that stands still, on which every sleep lasts forever, and a network on which every connection is refused.
+/// Both a clock and a network. The clock stands still, so that no sleep ever ends. The network refuses every
+/// connection.
 pub struct Nowhere;
 
 impl Clock for Nowhere {

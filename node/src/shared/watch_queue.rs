@@ -49,7 +49,7 @@ impl WatchQueue {
         self.waiting.lock().events
     }
 
-    /// Waits for an update. Returns the approximate size of the responses for all that wait.
+    /// Waits for an update. Returns the approximate size of the responses for all waiting updates.
     pub fn poll_bytes(&self, cx: &mut Context<'_>) -> Poll<usize> {
         self.waker.register(cx.waker());
         let waiting = self.waiting.lock();

@@ -1,8 +1,9 @@
 //! Applies the older part of a long log while it is read, before the member starts.
 //!
-//! A running member keeps only the last entries in memory, so it can write a log that is far larger than its memory. A
-//! start must not hold that log either. So it reads the log twice. The first pass checks it and keeps only its end,
-//! while the snapshot is loaded. The second pass applies the entries between the snapshot and that end.
+//! A running member keeps only the last entries in memory, so it can write a log that is far larger than its memory. At
+//! startup the member must not load the whole log either, so it reads the log twice. The first pass runs while the
+//! snapshot is loaded. It checks the log, and keeps only the end. The second pass applies the entries between the
+//! snapshot and that end.
 //!
 //! The member then starts as it would from a checkpoint of the last of these entries.
 use detcd_core::{
@@ -80,7 +81,8 @@ impl CatchUp {
         Ok(())
     }
 
-    /// Applies those entries of `part` that continue its snapshot, up to `until`.
+    /// Applies the entries of `part` to its snapshot, from the first entry that the snapshot lacks up to the index
+    /// `until`.
     fn apply(&mut self, part: &mut Recovered, until: Index, learners_max: usize) -> Result<(), Halt> {
         let mut next = part.snapshot.0.applied().0 + 1;
         part.entries.retain(|entry| {

@@ -73,8 +73,8 @@ impl Checkpoints {
         if self.last_foreign.is_some_and(|index| in_use < index && index <= applied) {
             return true;
         }
-        // An older etcd refuses a log that raises the cluster version beyond its own, even if a later entry lowers it
-        // again.
+        // During a downgrade, write a checkpoint when the cluster version changes. An older etcd refuses a log that
+        // raises the cluster version above that etcd's version, even if a later entry lowers it again.
         let is_downgrading = state_machine.downgrade.unwrap_or_default().target.is_some();
         if is_downgrading && state_machine.cluster_version != self.cluster_version {
             return true;
@@ -160,7 +160,8 @@ impl Checkpoints {
         });
     }
 
-    /// Reads the snapshot in use again and again, so that damage is found while the data is still in memory.
+    /// Starts a task that verifies the current snapshot file at every `interval`, so that damage is found while the
+    /// data is still in memory.
     pub fn verify_regularly(&self, interval: Duration) {
         let (snapshots, clock) = (self.snapshots.clone(), self.host.clock.clone());
         tasks::spawn(async move {

@@ -41,11 +41,12 @@ use crate::{
     runtime::host::{Disk, File, Open, is_full},
 };
 
-/// The number of its own runs (starts of the member) that a directory remembers. Once it has forgotten some, it can no
-/// longer tell that it is an older copy, so it accepts any run that a peer remembers for it.
+/// The number of its own runs (starts of the member) that a directory remembers. Once it has forgotten any runs, it can
+/// no longer tell that it is an older copy, so it accepts any run that a peer remembers for it.
 const RUNS_MAX: usize = 1_000;
 /// The number of runs (starts of the member) that a directory remembers in addition to [`RUNS_MAX`] while no quorum
-/// accepts it. Beyond that, it drops a run from the middle of the additional ones, because no peer knows that run.
+/// accepts it. Beyond this number, it drops a run from the middle of the additional runs, because no peer knows that
+/// run.
 const UNACCEPTED_RUNS_MAX: usize = 200;
 
 /// The identity of a data directory: the directory's random id, and the random id of one run (one start of its member).
@@ -73,7 +74,7 @@ pub enum Beginning {
     WithCluster(i64),
     /// The directory's member joined a cluster, and has not run before.
     Joined,
-    /// The directory's member has run before, as etcd.
+    /// etcd has run on this directory before, and detcd has taken it over.
     FromEtcd,
 }
 
@@ -92,7 +93,8 @@ struct Content {
     forgot_runs: bool,
     /// Whether a quorum has exchanged raft messages with this directory.
     accepted: bool,
-    /// Whether the data is confirmed: see the head of this module.
+    /// Whether the data is confirmed: a comparison found the same data on all members, and no snapshot has been
+    /// received since.
     #[serde(default)]
     confirmed: bool,
     /// The identities of the peers, by member id.
@@ -259,7 +261,8 @@ impl DirectoryId {
         Ok(())
     }
 
-    /// Waits until the data is not confirmed.
+    /// Waits until the data no longer counts as confirmed by a comparison. Returns at once if it is already
+    /// unconfirmed.
     pub async fn unconfirmed(&self) {
         while self.is_confirmed() {
             self.copied.notified().await;
@@ -273,7 +276,8 @@ impl DirectoryId {
         self.change(|content| content.confirmed |= applied >= *self.copied_until.lock()).await
     }
 
-    /// Changes the content. The file is written only if it may differ from the new content.
+    /// Applies `change` to the content, and writes the file. The write is skipped if nothing has changed, unless the
+    /// previous write failed.
     async fn change(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
         let mut has_failed = self.writing.lock().await;
         let mut content = self.content.lock().clone();
@@ -296,9 +300,9 @@ impl DirectoryId {
         self.content.lock().peers.iter().map(|(member, identity)| (MemberId(*member), *identity)).collect()
     }
 
-    /// Remembers the members that are not known yet, and the run of `sender`. They are durable when this returns
-    /// `Ok(true)`. Returns `false`, and remembers nothing, if one of the members is already known with another
-    /// directory. Forgets removed members, because their ids are never reused.
+    /// Records the identities in `told` of members that are not known yet, and the current run of `sender`. These
+    /// records are durable when this returns `Ok(true)`. Returns `false`, and remembers nothing, if one of the members
+    /// is already known with another directory. Forgets removed members, because their ids are never reused.
     pub(crate) async fn remember(
         &self,
         told: &Identities,
@@ -323,7 +327,8 @@ impl DirectoryId {
         content.peers.retain(|member, _| !is_removed(MemberId(*member)));
         content.peers.extend(new.iter().map(|(member, identity)| (member.0, *identity)));
         match self.write(&content).await {
-            // Only runs are new, so ignore the error. A member with a full disk is still needed for a quorum.
+            // The disk is full, but the only change is a new run of a known peer. Ignore the error, because a member
+            // with a full disk is still needed for a quorum.
             Err(error) if is_full(&error) && !is_new => return Ok(true),
             result => result?,
         }
@@ -364,9 +369,9 @@ impl DirectoryId {
         self.sync_dir().await
     }
 
-    /// Makes the rename durable by which the previous process put the file in place. If that process's directory sync
-    /// failed, another sync helps only after the source or target name of the rename has changed again. So this creates
-    /// the temporary file before it syncs.
+    /// The previous process put the file in place with a rename. This makes that rename durable. If that process's
+    /// directory sync failed, another sync helps only after the source or target name of the rename has changed again.
+    /// So this creates the temporary file before it syncs.
     async fn sync_name(&self) -> io::Result<()> {
         self.create_temporary().await?;
         self.sync_dir().await
@@ -423,7 +428,8 @@ mod tests {
         assert_ne!(open(&Arc::default(), 9).await.own().directory, first.own().directory);
     }
 
-    /// Has `sender`, which has had this many runs, report that member 2 is in this run.
+    /// Simulates a report from `sender` that member 2's current run is `run`. `runs` is the number of times that the
+    /// sender has started.
     async fn tell(directory: &DirectoryId, sender: u64, runs: Option<usize>, run: u64) {
         let told = Identities::from([(MemberId(2), Identity { directory: 20, run })]);
         let sender = Sender { member: MemberId(sender), runs };

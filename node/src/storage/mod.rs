@@ -124,7 +124,7 @@ impl Storage {
     ) -> Result<(Storage, Metadata, Recovered), Failure> {
         let (mut snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
         let dir = config.wal_dir();
-        // The log decides which snapshot counts, but there is hardly ever more than one. So the snapshot is loaded
+        // Only the log can tell which snapshot to use, but there is rarely more than one. So load the likely snapshot
         // while the log is read.
         let has_db = snapshots.has_snapshot().await?;
         let (opened, preloaded) = join(open_wal(config, disk, found, has_db), snapshots.preload()).await;
@@ -146,8 +146,8 @@ impl Storage {
             }
             _ => Failure::Log { path: dir, reason: error.to_string() },
         };
-        // Term 1 has no leader. So the log and this snapshot are still as `etcdutl snapshot restore` made them, and
-        // that command leaves the table of members empty.
+        // Term 1 has no leader, so a log and a snapshot that are still in term 1 are unchanged since
+        // `etcdutl snapshot restore` made them. That command leaves the table of members empty.
         let is_restored = recovered.hard_state.term == Term(1) && start > Index(0);
         if restored.map_err(failed)? && !is_restored {
             tracing::warn!(
@@ -162,7 +162,8 @@ impl Storage {
         }
         // Everything is valid, and only now are files changed. Temporary files go first, to free space.
         snapshots.remove_temporary_files().await?;
-        // The log comes before the snapshots, because its snapshot record decides which of them counts.
+        // Make the log durable before cleaning up the snapshots, because its snapshot record decides which snapshot is
+        // used.
         wal.rewrite_tail().await?;
         snapshots.clean_up(start, &loaded).await?;
         // The snapshot's entries are committed, but a crash may have lost the WAL record that says so.
@@ -239,15 +240,16 @@ impl Storage {
         self.wal.append_snapshot(&written.record).await.map_err(|error| self.log_write(error))?;
         result.events.push(NodeEvent::CheckpointDone { index });
         result.obsolete = self.wal.take_obsolete();
-        // Old files that stay longer do no harm.
+        // A failure here is harmless, because it only leaves old files on disk for longer.
         if let Err(error) = self.snapshots.purge().await {
             tracing::warn!(target: "snapshots", %error, "cannot remove old snapshots; retrying later");
         }
         Ok(result)
     }
 
-    /// Writes a checkpoint before the member stops, unless the last one has everything. Then a copy of `member/snap/db`
-    /// is a backup, as with etcd. If this fails, the member stops nevertheless, because the log has everything.
+    /// Writes a final checkpoint before the member stops, so that a copy of `member/snap/db` is a complete backup, as
+    /// with etcd. Does nothing if `db` is already such a backup. If the write fails, the member still stops, because
+    /// the log has all the data.
     pub async fn write_last_checkpoint(&mut self, snapshot: Snapshot) -> Result<WriteResult, Failure> {
         let (index, in_use) = (snapshot.0.applied(), self.snapshots.index_in_use());
         if index < in_use || index == in_use && (index == Index(0) || self.snapshots.claims_to_be_complete()) {

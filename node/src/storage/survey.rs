@@ -24,7 +24,7 @@ use crate::{
 pub struct Survey {
     /// The member and cluster that the directory's WAL belongs to, if it has one.
     pub owner: Option<Metadata>,
-    /// The size of `db`. A member of detcd has none before its first checkpoint.
+    /// The size of `db` in bytes. A detcd member has no `db` before its first checkpoint.
     pub data_bytes: u64,
     pub free_bytes: Option<u64>,
     /// A key of etcd's old v2 API in the newest snapshot file.
@@ -49,7 +49,7 @@ impl Survey {
             let path = dir.join(snap::name(term, index));
             let bytes = async { read_whole(&*disk.open(&path, Open::Read).await?).await };
             let bytes = bytes.await.map_err(|error| failed("read", &path, error))?;
-            // A file that is not valid is ignored at the start, too.
+            // Ignore an invalid file, as a starting member would.
             survey.v2_key = LogStart::of_file(&bytes).ok().and_then(|start| start.client_key().map(str::to_owned));
         }
         Ok(survey)

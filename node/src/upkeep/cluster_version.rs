@@ -2,7 +2,7 @@
 //! it. etcd's counterpart is `server/etcdserver/version/monitor.go`.
 //!
 //! Only the leader changes the version. A new cluster begins with the version of its first leader, and data that was
-//! taken over from etcd keeps the version that it had. During a downgrade, the downgrade's target counts.
+//! taken over from etcd keeps the version that it had. During a downgrade, the target version of the downgrade is used.
 use std::time::Duration;
 
 use detcd_core::{
@@ -51,8 +51,8 @@ async fn lowest_version(host: &Host, handle: &Handle, own: MinorVersion) -> Opti
     Some(versions?.into_iter().fold(own, MinorVersion::min))
 }
 
-/// Returns whether every member can apply entries about downgrades. One that cannot would stop, and stop again after
-/// each restart.
+/// Returns whether every member can apply entries about downgrades. A member that cannot apply such an entry would stop
+/// on it, and would stop again after each restart.
 pub async fn all_know_downgrades(host: &Host, overview: &Overview) -> bool {
     ask_others(host, overview, DOWNGRADE_PATH).await.is_some()
 }

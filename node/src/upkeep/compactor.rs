@@ -10,12 +10,12 @@ use detcd_core::{
 
 use crate::{config::Retention, runtime::host::Host, shared::inbox::Handle};
 
-/// The longest time between two compactions, if history is kept for a time.
+/// The longest time between two compactions in the `periodic` mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// The time between two compactions, if a number of revisions is kept.
+/// The time between two compactions in the `revision` mode.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
-/// Samples of the revision in each interval, if history is kept for a time. A failed compaction is tried again at the
-/// next sample.
+/// The number of times per compaction interval that the revision is sampled in the `periodic` mode. A failed compaction
+/// is tried again at the next sample.
 const SAMPLES: u32 = 10;
 
 pub async fn run(host: Host, handle: Handle, retention: Retention) {
@@ -99,7 +99,8 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// Writes once a minute, so the revision is the minute. Returns the minutes of compactions, and their revisions.
+    /// Simulates one write per minute, so that the revision equals the number of minutes elapsed. Returns the minute
+    /// and the revision of each compaction.
     fn compactions(retention: Retention, minutes: u64) -> Vec<(u64, i64)> {
         let mut schedule = Schedule::new(retention, Duration::ZERO);
         let (mut now, mut found) = (Duration::ZERO, Vec::new());

@@ -30,12 +30,12 @@ use crate::{
 
 /// The time between two rounds of requests to the peers.
 const RETRY: Duration = Duration::from_millis(500);
-/// The shortest time between two automatic repairs. A member that differs again this soon has a fault that an operator
-/// must see.
+/// The shortest time between two automatic repairs. A member whose data differs again this soon has a fault that an
+/// operator must see.
 const AUTOMATIC_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and the operator allows
-/// it.
+/// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and `--auto-repair` is
+/// on.
 ///
 /// If the member gets no trustworthy data in time, it continues as it would without a repair. Otherwise the cluster
 /// could lack a quorum for good.
@@ -94,7 +94,8 @@ async fn replace_data(config: &Config, host: &Host, target: &mut RepairTarget) -
     Ok(())
 }
 
-/// Fetches a snapshot from a peer, and returns the peer with it. An error lists the failures of the last round.
+/// Fetches a snapshot from a peer, and returns both the peer and the snapshot. An error lists the failures in the last
+/// round of requests.
 async fn fetch(
     config: &Config,
     host: &Host,

@@ -1,5 +1,5 @@
-//! Raises the alarm NOSPACE before this member's disk is full, or it needs more memory than its control group allows.
-//! Otherwise the member would end, and again after each start.
+//! Raises the alarm NOSPACE before this member fills its disk or exceeds the memory limit of its cgroup. Otherwise the
+//! member would crash, and would crash again after each restart.
 //!
 //! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the
 //! alarm.
@@ -21,10 +21,10 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Under a memory limit, the size of the data is looked at this often. In a whole [`INTERVAL`], an import could write
-/// more than the room that the alarm is there to keep free.
+/// The interval at which the size of the data is checked if there is a memory limit. [`INTERVAL`] would be too long,
+/// because in that time a bulk import could use up the headroom that the alarm is meant to preserve.
 const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
-/// The next check comes early once the data has grown by the memory limit divided by this.
+/// The next check runs early once the data has grown by `1 / GROWTH_DIVISOR` of the memory limit.
 const GROWTH_DIVISOR: u64 = 128;
 /// The number of consecutive checks at which memory must be in use before it counts as permanently used.
 const LASTING_CHECKS: usize = 300;
@@ -59,7 +59,7 @@ pub async fn watch(config: Config, host: Host, handle: Handle) {
     }
 }
 
-/// Waits until the data has grown by more than this, but no longer than [`INTERVAL`].
+/// Waits until the data has grown by more than `bytes`, but no longer than [`INTERVAL`].
 async fn wait_for_growth(host: &Host, handle: &Handle, bytes: u64) {
     let enough = handle.status().bytes + bytes;
     let end = host.clock.now() + INTERVAL;

@@ -42,7 +42,7 @@ impl Values {
         }
     }
 
-    /// Reads a text such as `jwt,priv-key=key.pem,sign-method=RS256`.
+    /// Parses the value of `--auth-token`, such as `jwt,priv-key=key.pem,sign-method=RS256`.
     fn tokens(&mut self) -> Result<Tokens> {
         let text = self.text("auth-token");
         let mut parts = text.split(',');

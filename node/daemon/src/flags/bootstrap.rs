@@ -1,4 +1,4 @@
-//! The flags that say where a member without data finds the others.
+//! The flags that tell a member without data how to find the other members.
 use std::ffi::OsString;
 
 use detcd_node::config::{Config, InitialMember, parse_initial_cluster};

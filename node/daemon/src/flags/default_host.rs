@@ -16,7 +16,7 @@ pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> 
 
 /// Returns the machine's own address on its default IPv4 route.
 fn own_address() -> Option<IpAddr> {
-    // This only chooses the route, and sends nothing.
+    // Connecting a UDP socket only chooses the route, and sends nothing.
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((NOWHERE, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())

@@ -14,7 +14,7 @@ struct Feature {
     /// The feature's maturity, as etcd labels it.
     stage: &'static str,
     default: bool,
-    /// The flag that an implemented feature had before etcd 3.6.
+    /// The flag that controlled this feature before etcd 3.6. It is set only for features that detcd implements.
     former: Option<&'static str>,
     /// Whether only the default is accepted.
     is_fixed: bool,
@@ -60,7 +60,7 @@ impl Values {
             }
             Ok(config::Feature { name: feature.name, stage: feature.stage, is_enabled })
         };
-        // etcd's metrics list the switches of whole stages as features, too.
+        // etcd's metrics also list `AllAlpha` and `AllBeta` as features.
         let stages =
             STAGES.map(|(name, stage)| Ok(config::Feature { name, stage, is_enabled: gates.get(name) == Some(&true) }));
         stages.into_iter().chain(FEATURES.iter().map(state)).collect()

@@ -30,7 +30,7 @@ const RENAMED: [(&str, &str); 8] = [
     ("discovery-username", "discovery-user"),
     ("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries"),
 ];
-/// The settings that may be empty. For all others an empty text means the default.
+/// The settings that may be empty. For every other setting, an empty string means the default.
 const MAY_BE_EMPTY: [&str; 2] = ["initial-cluster-token", "auth-token"];
 /// The deepest nesting of sections. `discovery-config` has sections that have sections of their own.
 const SECTION_DEPTH_MAX: usize = 3;
@@ -73,7 +73,7 @@ impl File<'_> {
         Ok(())
     }
 
-    /// Reads one setting. As in etcd, a name that no flag has is not an error.
+    /// Reads one setting. As in etcd, an unknown name is not an error.
     fn read_setting(&mut self, name: String, value: &Node, shown: String) -> Result<()> {
         let Some(is_switch) = is_switch(canonical(&name)) else {
             self.warnings

@@ -41,7 +41,7 @@ pub struct Flags {
     pub bootstrap: Bootstrap,
     pub tls: TlsFlags,
     pub log: LogOptions,
-    /// The number of threads that serve clients' connections; 0 if the node's own thread does.
+    /// The number of threads that serve client connections. With 0, the node's own thread serves them.
     pub connection_threads: usize,
     /// The options of the flight recorder, or `None` if nothing is recorded.
     pub flight: Option<FlightOptions>,
@@ -120,7 +120,8 @@ fn variable(key: String, value: String) -> Option<Setting> {
     (!value.is_empty()).then_some(Setting { name, value, shown: key })
 }
 
-/// Puts the settings together. A configuration file replaces all others.
+/// Combines the flags and the environment variables. If one of them names a configuration file, only the settings in
+/// that file are used.
 fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
     let all = || flags.iter().chain(&variables);
     let is_file = |setting: &&Setting| setting.name == "config-file" && !setting.value.is_empty();

@@ -45,7 +45,7 @@ fn a_variable_replaces_a_flag_but_must_not_conflict_with_it() {
 
 #[test]
 fn unsupported_flags_are_refused_or_have_no_effect() {
-    // detcd never ignores a setting that would change what it serves, neither a flag nor a variable.
+    // A setting that would change what detcd serves is never ignored, whether it is a flag or a variable.
     let error = parse(&["--discovery=http://a"], &[]).unwrap_err();
     assert!(error.contains("--discovery: ") && error.contains("not implemented"), "{error}");
     let error = parse(&[], &[("ETCD_DISCOVERY", "a.example")]).unwrap_err();
@@ -305,7 +305,8 @@ fn errors_name_the_wrong_flag() {
     check(&["--discovery-token=a"], "and --discovery-endpoints must be set");
 }
 
-/// Flags of a member with TLS everywhere, except those in `without`, followed by `more`.
+/// Parses the flags of a member that uses TLS everywhere. The flags in `without` are left out, and those in `more` are
+/// appended.
 fn secured(without: &[&str], more: &[&str]) -> Result<Flags> {
     let all = [
         "--name=a",

@@ -57,7 +57,7 @@ fn is_https(url: &str) -> bool {
     parse_url(url).is_some_and(|(_, tls)| tls)
 }
 
-/// Fails if this member could not verify one of the initial members.
+/// Fails if this member would be unable to verify the TLS certificate of one of the initial members.
 pub fn check_peers(config: &Config, flags: &TlsFlags) -> Result<()> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     match others.flat_map(|member| &member.peer_urls).find(|url| is_https(url)) {

@@ -108,7 +108,7 @@ impl Unsupported {
     }
 }
 
-/// Returns the list for `--help`, by subject.
+/// Returns the list of unsupported flags for `--help`, grouped by subject.
 pub fn help() -> String {
     let subjects: String = SUBJECTS.iter().map(Subject::help).collect();
     format!("Without effect. These flags of etcd are accepted and ignored, with a warning:\n{subjects}")

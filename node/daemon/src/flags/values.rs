@@ -8,7 +8,7 @@ use super::{
     usage::{FLAGS, Flag, Kind},
 };
 
-/// A flag with its value, wherever it comes from.
+/// One flag and its value, taken from the command line, the environment or the configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The flag's name, without dashes.

@@ -1,4 +1,5 @@
-//! A bug of the driver, with which a test makes a real member panic. A release build does not have it.
+//! Fault injection for tests: deliberately reports each WAL batch to the replica as durable twice, so that a real
+//! member panics. Release builds do not include this module.
 use detcd_core::{
     replica::{Input, Output, Status, Work},
     state_machine::StateMachine,
@@ -6,7 +7,8 @@ use detcd_core::{
 };
 use detcd_node::driver::Step;
 
-/// The environment variable with the revision from which the driver reports each batch as durable twice.
+/// The environment variable that turns the injected bug on. Its value is the revision at which the duplicate reports
+/// begin.
 const VARIABLE: &str = "DETCD_REPORT_TWICE_FROM";
 
 struct ReportsTwice {

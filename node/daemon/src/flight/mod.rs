@@ -1,6 +1,7 @@
 //! `--flight-recorder`: writes a recording when the member stops because of a fault, on SIGUSR1, and on request.
 //!
-//! A separate thread waits for the signal and for requests, so that even a member that hangs gives a recording.
+//! A separate thread waits for the signal and for requests, so that a recording can be written even if the member
+//! hangs.
 //!
 //! This module may use `host`.
 #[cfg(debug_assertions)]
@@ -39,12 +40,12 @@ use crate::host;
 /// time half of it is full, the replica is cloned with all its watches and leases.
 pub const BYTES_MIN: u64 = 16 << 20;
 const THREAD: &str = "recorder";
-/// The tape holds between half of this time and all of it, which is the last two and a half to five minutes. It holds
-/// less if its limit on bytes is reached first.
+/// The longest period that the recorder's in-memory buffer (the tape) covers. It holds the last two and a half to five
+/// minutes, or less if it reaches its size limit first.
 const TIME: Duration = Duration::from_secs(300);
 /// The time between two checks for a signal or a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A file of this name in the directory is a request.
+/// Creating a file with this name in the recordings directory requests a recording.
 const REQUEST: &str = "request";
 const EXTENSION: &str = "recording";
 /// The number of newest recordings of each kind that are kept. The oldest one is kept too, because in a crash loop it
@@ -120,7 +121,8 @@ impl Recordings {
             };
             let is_driver = thread::current().id() == driver;
             let cause = |is_in_step| Cause::Panic { message, is_in_step: is_in_step && is_driver };
-            // Another thread that panics waits here. Otherwise it would end the process before the file is whole.
+            // If a second thread panics, it waits here. Otherwise it would end the process before the recording is
+            // completely written.
             once.call_once(|| self.write("fault", cause));
         }));
     }

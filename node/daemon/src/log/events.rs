@@ -1,4 +1,5 @@
-//! Logs the events of the node that matter to an operator, in the words of etcd's log where tools look for them.
+//! Logs the node events that matter to an operator. Messages that tools search for have the same wording as in etcd's
+//! log.
 use std::{collections::BTreeSet, io};
 
 use detcd_node::{
@@ -59,7 +60,7 @@ impl Probe for EventLog {
             // The process prints the reason of a failure as its last line.
             _ => {}
         }
-        // Other events are frequent, and must not wait for the lock.
+        // Take the lock only for events that affect the quorum. Other events are frequent, and must not wait for it.
         if Quorum::depends_on(&event) {
             let notices = self.quorum.lock().expect("no holder of the lock panics").observe(&event);
             notices.into_iter().for_each(Notice::log);

@@ -27,7 +27,7 @@ pub fn of(message: &str, text: &str) {
 }
 
 pub fn of_failure(failure: &Failure) {
-    // etcd logs the message "discovery failed" for these errors of its start, although they have nothing to do with
+    // etcd logs these startup errors with the message "discovery failed", although they have nothing to do with
     // discovery.
     let (message, error) = match failure {
         Failure::Listen { url, error, .. } => ("discovery failed", listen_error(url, error)),

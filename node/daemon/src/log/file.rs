@@ -70,7 +70,7 @@ impl LogFile {
         Ok(LogFile { path, file, bytes, rotation })
     }
 
-    /// Keeps the file under another name, and begins a new one.
+    /// Renames the current log file, and starts a new one.
     fn rotate(&mut self, rotation: Rotation) -> io::Result<()> {
         let old = self.old_name(SystemTime::now());
         fs::rename(&self.path, &old)?;
@@ -95,7 +95,7 @@ impl LogFile {
         self.path.with_file_name(format!("{stem}-{date}T{hour:02}-{minute:02}-{second:02}.{millis:03}{extension}"))
     }
 
-    /// Returns the old files that are too many or too old.
+    /// Returns the rotated files to delete, because they exceed the limit on their number or on their age.
     fn surplus(&self, rotation: Rotation) -> io::Result<Vec<PathBuf>> {
         let (stem, extension) = parts(&self.path);
         let is_old = |path: &Path| {
@@ -107,7 +107,7 @@ impl LogFile {
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let entries = fs::read_dir(dir)?.filter_map(|entry| Some(entry.ok()?.path()));
         let mut files: Vec<_> = entries.filter(|path| is_old(path)).collect();
-        // The names are in the order of time.
+        // The names contain timestamps, so this puts the newest file first.
         files.sort_unstable_by(|one, other| other.cmp(one));
         let kept = if rotation.files == 0 { files.len() } else { rotation.files.min(files.len()) };
         let age = Duration::from_secs(rotation.days.saturating_mul(24 * 3_600));

@@ -36,7 +36,7 @@ const LIMITS: [(Rare, &str); 8] = [
     ),
 ];
 
-/// Logs new hits for as long as the process runs.
+/// Periodically logs the limits that were hit since the previous check, for as long as the process runs.
 pub async fn run() {
     let mut logged = [0; LIMITS.len()];
     loop {

@@ -118,7 +118,8 @@ where
         let ts = timestamp();
         let caller = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
         if self.json {
-            // Keep etcd's order of fields, because patterns for its lines begin with `{"level":`.
+            // Keep etcd's order of fields, because tools that match etcd's log lines expect them to begin with
+            // `{"level":`.
             let [caller, message] = [&caller, message].map(Value::from);
             write!(out, r#"{{"level":"{level}","ts":"{ts}","caller":{caller},"msg":{message}"#)?;
             fields.0.iter().try_for_each(|(key, value)| write!(out, r#","{key}":{value}"#))?;

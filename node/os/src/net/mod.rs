@@ -44,7 +44,7 @@ impl Sockets {
 impl Net for Sockets {
     fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            // A URL `http+https://` is for clients with TLS and for those without.
+            // A listener with an `http+https://` URL accepts both TLS and plaintext clients.
             let also_plain = url.strip_prefix("http+");
             let (address, is_https) = split(also_plain.unwrap_or(url))?;
             let listener = match socket_path(url) {

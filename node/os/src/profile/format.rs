@@ -1,4 +1,4 @@
-//! Writes the parts of pprof's `profile.proto` that a profile with names needs.
+//! Writes profiles in pprof's format. It implements only the parts of `profile.proto` that a symbolized profile needs.
 use std::{collections::BTreeMap, time::Duration};
 
 use prost::Message;

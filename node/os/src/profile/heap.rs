@@ -19,7 +19,8 @@ use super::{
     signal::unsampled,
 };
 
-/// jemalloc's `prof_backtrace_hook_t`: it stores the addresses of a stack, and their number, up to a limit.
+/// jemalloc's `prof_backtrace_hook_t`. Its arguments are a buffer for the stack's addresses, an output for the number
+/// of addresses stored, and the buffer's capacity.
 type Walk = unsafe extern "C" fn(*mut *mut c_void, *mut c_uint, c_uint);
 
 const WALK_OPTION: &CStr = c"experimental.hooks.prof_backtrace";

@@ -19,8 +19,8 @@ use self::{
 /// The number of samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
 /// No sample is taken while these shared libraries run, because they may hold a lock that the signal handler needs to
-/// walk the stack, for example while a module is loaded. A static binary has none of them but the vDSO. In static and
-/// dynamic binaries alike, [`unsampled`] protects the code that walks stacks.
+/// walk the stack, for example while a module is loaded. Of these libraries, a static binary loads only the vDSO. In
+/// static and dynamic binaries alike, [`unsampled`] protects the code that walks stacks.
 const UNSAMPLED_LIBRARIES: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 /// The directory for temporary files if the usual one is not writable. A container can write here even if its file
 /// system is read-only.
@@ -37,7 +37,8 @@ pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
     profile
 }
 
-/// Both profiles need a temporary file. The crate `pprof` does not try again once it has failed to make one.
+/// Makes sure that temporary files can be created, falling back to [`SPARE_TEMP_DIR`]. Both CPU and heap profiles need
+/// such a file. This is checked in advance, because the `pprof` crate never retries after it has failed to create one.
 fn find_temp_dir() -> io::Result<()> {
     let Err(error) = tempfile::NamedTempFile::new() else { return Ok(()) };
     let spare = Path::new(SPARE_TEMP_DIR);

@@ -1,6 +1,6 @@
 //! Asks the system's resolver for the records that `getaddrinfo` does not give.
 //!
-//! It follows `resolv.conf(5)`: the servers, the search list, repetitions, and TCP for a long answer.
+//! It follows `resolv.conf(5)`: the servers, the search list, retries, and TCP for a long answer.
 //!
 //! Uses no other part of this crate.
 use std::{
@@ -22,7 +22,8 @@ unsafe extern "C" {
     fn detcd_search(name: *const c_char, kind: c_int, answer: *mut u8, room: c_int, error: *mut c_int) -> c_int;
 }
 
-/// Returns the priority and the `host:port` of each SRV record of a name, in that order.
+/// Looks up the SRV records of `name`. Returns their priorities and `host:port` targets, sorted by priority and then by
+/// target.
 pub async fn services(name: &str) -> io::Result<Vec<(u16, String)>> {
     let mut found = records(name, TYPE::SRV, |record| match record {
         RData::SRV(service) => Some((service.priority, format!("{}:{}", service.target, service.port))),

@@ -3,7 +3,7 @@ use std::{io, sync::Arc};
 
 use rustls::{CertificateError, Error, InvalidMessage, OtherError};
 
-/// Returns the error for a certificate that a rule of this crate rejects.
+/// Returns the rustls error for a certificate that fails one of this crate's own checks.
 pub fn rejected(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(reason)))).into()
 }

@@ -8,8 +8,8 @@
 //! The signatures of a handshake take up to a few milliseconds of CPU time. So another thread does the calculations,
 //! and the node's own thread only passes the messages on.
 //!
-//! Rejected connections are logged in etcd's words. After a burst only some are logged, with the number of those that
-//! were not, because a peer with a wrong certificate reconnects ten times a second.
+//! Rejected connections are logged in etcd's words. These messages are rate-limited, because a peer with a wrong
+//! certificate reconnects ten times a second. A message reports how many were suppressed before it.
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use detcd_core::limits::{TLS_HANDSHAKE_SLOT_MS, TLS_HANDSHAKE_TIMEOUT_MS, TLS_HANDSHAKES_MAX};
@@ -178,7 +178,7 @@ impl Listener for Handshakes {
                     }
                     accepted = self.listener.accept(), if !full => {
                         let (stream, from, permit) = accepted?;
-                        // A listener for both families sees IPv4 addresses as IPv6 ones.
+                        // A dual-stack listener reports IPv4 clients with IPv4-mapped IPv6 addresses.
                         let from = from.map(|from| SocketAddr::new(from.ip().to_canonical(), from.port()));
                         self.start(stream, from, permit);
                     }
@@ -252,7 +252,8 @@ impl Handshake {
             });
             let result;
             (connection, result) = calculation.await.map_err(io::Error::other)?;
-            // The client's first message may come in parts. The server answers the last one.
+            // The client's first message may arrive in parts. The server has something to send only after the last
+            // part.
             has_signed |= connection.wants_write();
             if let Err(error) = result {
                 // Send an alert that tells the client why. The client may already be gone.

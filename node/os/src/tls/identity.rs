@@ -41,8 +41,8 @@ impl Identity {
         Ok(Arc::new(Identity { files: files.clone(), provider: provider.clone(), current }))
     }
 
-    /// Returns the certificate for the next handshake. As long as the two files do not match, the previous certificate
-    /// is used.
+    /// Returns the certificate for the next handshake. While the certificate file and the key file do not match, the
+    /// previous certificate is used.
     fn current(&self) -> Arc<CertifiedKey> {
         let (stamps, mut current) = (stamps(&self.files), self.current.lock());
         if stamps != current.stamps {

@@ -98,7 +98,7 @@ impl Tls {
             let client = Credentials::read(&flags.client, &provider, &versions)?;
             tls.clients = Some(Arc::new(client.server(&[b"h2", b"http/1.1"])?));
         }
-        // A member may connect to peers with TLS although it listens without.
+        // A member may use TLS to connect to its peers even if its own peer listener does not use TLS.
         let peer = Credentials::read(&flags.peer, &provider, &versions)?;
         if flags.peer.listens {
             tls.peers = Some(Arc::new(peer.server(&[])?));

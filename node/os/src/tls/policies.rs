@@ -4,8 +4,8 @@
 //! So webpki gets such a certificate with these extensions marked as not critical, and this module checks them.
 //! Signatures are still verified against the original certificate.
 //!
-//! Policies follow section 6 of RFC 5280 with the changes of RFC 9618, as in Go. A member asks for no policy of its
-//! own, so only a CA can demand that there is one which holds for the whole chain.
+//! Policies follow section 6 of RFC 5280 with the changes of RFC 9618, as in Go. The member itself requires no policy.
+//! So a chain needs a policy that is valid for all its certificates only if one of its CAs demands that.
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
@@ -35,7 +35,7 @@ fn is_one_of(extension: &X509Extension<'_>, ids: &[u8]) -> bool {
     extension.oid.as_bytes().strip_prefix(&STANDARD).is_some_and(|rest| matches!(rest, [id] if ids.contains(id)))
 }
 
-/// Returns the certificate as webpki can read it: extensions about policies are not marked as critical.
+/// Returns the certificate in a form that webpki accepts, with the critical flag of its policy extensions cleared.
 pub fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     let original = certificate.as_ref();
     let Ok((_, parsed)) = X509Certificate::from_der(original) else { return CertificateDer::from(original) };
@@ -158,7 +158,7 @@ impl<'a> Statement<'a> {
 /// the next certificate.
 type Valid<'a> = BTreeMap<Policy<'a>, BTreeSet<Policy<'a>>>;
 
-/// The state after the first certificates of a chain. The counters have the same meaning as in [`Statement`].
+/// The state of policy validation partway through a chain. The counters have the same meaning as in [`Statement`].
 struct Chain<'a> {
     /// The policies that still hold. `None` after a certificate without policies.
     valid: Option<Valid<'a>>,
@@ -190,7 +190,7 @@ pub fn are_satisfied(chain: &[X509Certificate<'_>]) -> bool {
 }
 
 impl<'a> Chain<'a> {
-    /// Keeps the policies that the next certificate has, too.
+    /// Narrows the set of valid policies to those that the certificate `next` also allows.
     fn narrow(&mut self, next: &Statement<'a>, is_last: bool) {
         let before = self.valid.take().filter(|_| !next.policies.is_empty());
         let Some(before) = before else { return };
@@ -206,8 +206,8 @@ impl<'a> Chain<'a> {
         self.valid = Some(valid);
     }
 
-    /// Renames policies for the next certificates. Returns false if the certificate does that in a way that is not
-    /// allowed.
+    /// Applies a certificate's policy mappings, which affect the certificates after it in the chain. Returns false if a
+    /// mapping is invalid because it maps to or from `ANY`.
     fn map(&mut self, certificate: &Statement<'a>) -> bool {
         let Some(valid) = &mut self.valid else { return true };
         if self.stops_mapping == 0 {

@@ -7,7 +7,7 @@ use rustls::{
 
 use super::Result;
 
-/// Suites that Go knows and this member does not have, because they are weak.
+/// The cipher suites that Go supports, but that detcd leaves out because they are weak.
 const WEAK: [&str; 17] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
@@ -37,7 +37,8 @@ pub struct Protocol {
 }
 
 impl Protocol {
-    /// Parses the values of the three flags. Also returns the names of the suites that are left out.
+    /// Parses the values of `--tls-min-version`, `--tls-max-version` and `--cipher-suites`. Also returns the names of
+    /// the requested suites that are left out.
     pub fn parse(min: &str, max: &str, suites: &str) -> Result<(Protocol, Vec<String>)> {
         let version = |text: &str, default| match text {
             "" => Ok(default),

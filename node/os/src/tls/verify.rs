@@ -38,8 +38,8 @@ use super::{
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// Accepts the certificates in a file of trusted CAs, and those that these CAs have issued, apart from what the
-/// restrictions reject.
+/// Accepts a certificate if it is in the file of trusted CAs, or was issued by one of those CAs. In either case it must
+/// also pass the configured restrictions.
 #[derive(Debug)]
 pub struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
@@ -200,7 +200,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>>
 }
 
 /// Returns whether a certificate may issue others, by section 4.2.1.9 of RFC 5280. Versions 1 and 2 have no field for
-/// this, so such certificates may.
+/// this, so certificates of those versions are always allowed to issue others.
 fn may_issue(certificate: &X509Certificate<'_>) -> bool {
     let is_authority = match certificate.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,
@@ -251,7 +251,7 @@ fn check_time(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a certificate is valid now, and for its use.
+/// Checks that a certificate is valid at the time `now`, and that it allows the intended use.
 fn check_validity(
     certificate: &X509Certificate<'_>,
     now: UnixTime,

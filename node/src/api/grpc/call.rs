@@ -27,8 +27,8 @@ use crate::{
     runtime::host::BoxFuture,
 };
 
-/// The methods that a learner answers. It answers a range only if that is serializable: see `services/kv`. etcd's check
-/// is `isRPCSupportedForLearner` in `server/etcdserver/api/v3rpc/util.go`.
+/// The methods that a learner answers. It answers a range only if the range is serializable: see `services/kv`. etcd's
+/// check is `isRPCSupportedForLearner` in `server/etcdserver/api/v3rpc/util.go`.
 const FOR_LEARNERS: [&str; 4] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
@@ -91,7 +91,8 @@ fn in_one_timeout(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, R
     }))
 }
 
-/// Passes a request to its service. The future is boxed, because hyper keeps room for it as long as the response lasts.
+/// Passes a request to its service. The future is boxed, because hyper would otherwise keep the future's memory
+/// allocated until the response ends.
 fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
     let path = request.uri().path();
     if api.overview.status().is_learner && !FOR_LEARNERS.contains(&path) {

@@ -7,12 +7,13 @@ use tonic::{Code, Status};
 
 use crate::metrics::Method;
 
-/// The only service that the metrics do not know, because etcd does not have it.
+/// The name of detcd's repair service. etcd does not have it, so it is the only service that is missing from the
+/// metrics' list of methods.
 const REPAIR: &str = "detcdpb.Repair";
 pub const CONTENT_TYPE: &str = "application/grpc";
 
-/// Returns the error with which grpc-go would reject this request before any handler runs, if it would. `method` is the
-/// method that the request's path names, or `None` if that is unknown.
+/// Returns the error with which grpc-go would reject this request before any handler runs, or `None` if grpc-go would
+/// accept it. `method` is the method that the request's path names, or `None` if that is unknown.
 pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status> {
     if method.is_none() {
         let path = request.uri().path();

@@ -1,9 +1,9 @@
 //! The code that locks and elections share. A contender is a client that wants the lock, or wants to win the election.
 //!
 //! Each client puts a key below the name of the lock or election, and attaches the key to its lease. The client with
-//! the oldest key has its turn. The others wait until all older keys are gone. etcd's client libraries do the same with
-//! the KV service (`client/v3/concurrency`), so clients of these services and users of those libraries take turns with
-//! each other.
+//! the oldest key holds the lock, or is the leader of the election. The others wait until all older keys are gone.
+//! etcd's client libraries do the same with the KV service (`client/v3/concurrency`), so clients of these services and
+//! users of those libraries take turns with each other.
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -50,7 +50,7 @@ pub struct Entry {
     pub value: Option<Bytes>,
 }
 
-/// Returns the keys below a name.
+/// Returns the range of all contenders' keys for the lock or election `name`.
 pub fn keys_below(name: &[u8]) -> KeyRange {
     let next_after_slash = b"0";
     let end = RangeEnd::Before([name, next_after_slash].concat().into());
@@ -100,7 +100,7 @@ impl Api {
         }
     }
 
-    /// Puts another value for a contender. Returns `None` if its key is gone.
+    /// Replaces the value of the contender's key. Returns `None` if that key has been deleted.
     pub async fn replace_value(
         &self,
         who: &Credentials,
@@ -116,7 +116,7 @@ impl Api {
         Ok(succeeded.then_some(header))
     }
 
-    /// Deletes the contender's key, unless that is gone.
+    /// Deletes the contender's key, provided that it still exists with the create revision `created`.
     pub async fn leave(
         &self,
         who: &Credentials,
@@ -146,8 +146,8 @@ impl Api {
         Ok((header, succeeded, record))
     }
 
-    /// Waits until all older keys below the name are gone. If `interruption` comes first, or if the client goes away,
-    /// the contender leaves.
+    /// Waits until all older contenders for `name` are gone. If `interruption` resolves first, or if the client goes
+    /// away, this contender's key is deleted.
     pub async fn wait_for_turn(
         &self,
         who: &Credentials,
@@ -186,7 +186,8 @@ impl Api {
             .await;
             let Some(last) = last else { return Ok(has_key.then_some(now)) };
             let deletions = Filter { no_puts: true, no_deletes: false };
-            // If the deletion was compacted, the next round sees that the key is gone.
+            // Wait for the key to be deleted. If that event was compacted, the next iteration sees that the key is
+            // gone.
             Subscription::open(&self.gate, who, KeyRange::single(last), Revision(now.0 + 1), deletions)?.next().await;
         }
     }
@@ -201,8 +202,9 @@ fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
     Op::Put(Put { key, value, lease, previous, ignore_value, ignore_lease })
 }
 
-/// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise the contenders
-/// behind it would wait until its lease expires.
+/// A guard for a contender that is acquiring a lock or winning an election. If the guard is dropped before
+/// [`Turn::take`], the contender's key is deleted. Otherwise the contenders behind it would wait until its lease
+/// expires.
 pub struct Turn {
     /// A revision at which the contender's key was the oldest. `None` if the contender's own key was already deleted
     /// when the last older key disappeared.

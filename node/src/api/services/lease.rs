@@ -1,5 +1,5 @@
-//! The service `etcdserverpb.Lease`. Only the leader knows how long a lease has left, so other members ask it. etcd
-//! serves it in `server/etcdserver/api/v3rpc/lease.go`.
+//! The service `etcdserverpb.Lease`. Only the leader knows how long a lease has left, so other members ask the leader.
+//! etcd implements this service in `server/etcdserver/api/v3rpc/lease.go`.
 use std::{
     future::{pending, ready},
     pin::pin,
@@ -105,7 +105,8 @@ impl Api {
         let opened = self.host.clock.now();
         let interruption = self.interruption(request.metadata()).shared();
         let call = Arc::new((self.clone(), self.credentials(request.metadata())));
-        // Renewals that have arrived are answered before the member stops. The error follows them.
+        // When the stream is interrupted, for example because the member stops, answer the renewals that have already
+        // arrived, and only then send the error.
         let mut requests = request.into_inner();
         let mut interrupted = interruption.clone();
         let requests = stream::poll_fn(move |cx| match requests.poll_next_unpin(cx) {

@@ -62,7 +62,7 @@ impl Api {
         let Entry { contender, .. } = self.enter(who, name, lease, Bytes::new()).await?;
         let turn = self.wait_for_turn(who, name, &contender, interruption).await?;
         // Clients use this revision as a fencing token. The revision at which the contender entered would not do,
-        // because another one may have held the lock then.
+        // because another contender may have held the lock then.
         let revision = turn.held_at.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         turn.take();
         Ok((contender, self.header_at(revision)))

@@ -43,8 +43,8 @@ use crate::{
     runtime::host::{BoxFuture, Sleep},
 };
 
-/// A stream reports its progress to the watch hub each time it has sent `watch_stream_bytes_max` divided by this
-/// number. The hub may then produce more events for it.
+/// A stream reports its progress to the watch hub after every `watch_stream_bytes_max / REPORT_DIVISOR` bytes that it
+/// sends. The hub may then produce more events for the stream.
 const REPORT_DIVISOR: usize = 16;
 /// Events with more bytes than this are sent in a frame of their own, so that they need not be copied.
 const COPIED_BYTES_MAX: usize = 4 << 10;
@@ -77,7 +77,7 @@ impl Api {
         if let Err(error) = self.gate.prepare_for_watches(&who).await {
             return status(error).into_http();
         }
-        // Thousands of clients may begin at once.
+        // Wait for a turn, because thousands of clients may open a stream at once.
         self.fair_queue.wait(OPEN_BYTES).await;
         let requests = decode(body, unary::is_gzip(metadata.as_ref()), self.message_bytes_max);
         let interruption = self.interruption(&metadata);
@@ -240,8 +240,8 @@ impl WatchStream {
         self.add_message(&response, &[])
     }
 
-    /// Adds events once their revision is complete. All fragments follow each other: etcd's Go client drops other
-    /// responses that arrive between them.
+    /// Buffers events until their revision is complete, and then queues the responses for them. The fragments of a
+    /// response are queued back to back, because etcd's Go client drops other responses that arrive between them.
     fn add_events(&mut self, mut response: WatchResponse, events: &Events) -> Result<(), Status> {
         let watch = WatchId(response.watch_id);
         let mut parts = self.incomplete.remove(&watch).unwrap_or_default();

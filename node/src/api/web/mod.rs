@@ -73,7 +73,8 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     } else {
         pages::respond(&api.pages, &request).await
     };
-    // etcd takes the connection of a WebSocket over, and writes the handshake without these headers.
+    // A WebSocket handshake gets no CORS headers, because etcd hijacks the connection and writes the handshake without
+    // them.
     if let Some(origin) = origin.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) {
         let mut allow = |name: HeaderName, value| response.headers_mut().insert(name, value);
         allow(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"));

@@ -238,7 +238,7 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
     };
     let health = if reason.is_some() { "false" } else { "true" };
     let body = serde_json::json!({ "health": health, "reason": reason.as_deref().unwrap_or_default() });
-    // It is JSON, but etcd declares it as plain text.
+    // The body is JSON, but etcd declares it as plain text.
     match reason {
         None => text(StatusCode::OK, PLAIN, body.to_string()),
         Some(_) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("{body}\n")),

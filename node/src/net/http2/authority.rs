@@ -1,9 +1,9 @@
 //! Lets a client send any `:authority`.
 //!
-//! etcd ignores this header. Some of its clients send one that no URL may have: the path of a Unix socket, or
+//! etcd ignores this header. Some of its clients send a value that is not valid in a URL: the path of a Unix socket, or
 //! `#initially=[http://127.0.0.1:2379]` in release 3.5.0 of etcd's library. h2 rejects such requests. So this byte
-//! stream reads the first request of a connection before h2 does. If its authority is invalid, it replaces the
-//! authority in all requests of the connection. Otherwise it only passes on bytes.
+//! stream reads the first request of a connection before h2 does. If that request's authority is invalid, the stream
+//! replaces the authority in all requests of the connection. Otherwise it only passes on bytes.
 use std::{
     io, mem,
     pin::Pin,
@@ -20,7 +20,7 @@ use super::frames::{
 };
 
 const VALID: &[u8] = b"localhost";
-/// The largest sum of names and values of a request's headers, in bytes.
+/// The limit on the total size of a request's header names and values, in bytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
 /// Wraps the bytes that a client sends, and rewrites them before h2 reads them.

@@ -1,4 +1,5 @@
-//! Finds the frames of HTTP/2 in the bytes of a connection, however they arrive (RFC 9113, sections 3.4 and 4.1).
+//! Finds the HTTP/2 frames in a connection's bytes, regardless of how the bytes are split across reads (RFC 9113,
+//! sections 3.4 and 4.1).
 
 /// The first bytes that a client sends. No HTTP/1 request begins with them.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

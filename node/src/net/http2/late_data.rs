@@ -1,10 +1,12 @@
-//! Reads what clients send after their calls were answered.
+//! Reads and discards request data that arrives after the member has already answered the call.
 //!
-//! A member may answer a call before it has the whole request: a learner rejects most calls, and a stream of renewals
-//! ends when the leader is lost. If the request was dropped then, h2 would reset its stream and count every frame that
-//! was on its way against the connection. After a few thousand such frames, however long that takes, it would end the
-//! connection. So the rest is read until the client ends the stream, as it does when it gets the answer. Some clients
-//! of plain HTTP, such as curl, also drop an answer if its stream is reset.
+//! A member may answer before it has received the whole request. For example, a learner rejects most calls at once, and
+//! a lease keep-alive stream ends when the leader is lost. If the member were to drop the request body at that point,
+//! h2 would reset the stream, and would count each frame still in flight as an error of the connection. That count
+//! never expires, and h2 closes the connection when it reaches a few thousand. In addition, some plain HTTP clients,
+//! such as curl, discard a response if its stream is reset.
+//!
+//! So the member keeps reading the body until the client ends the stream. Clients do that when they receive the answer.
 use std::{
     future::{pending, poll_fn},
     pin::{Pin, pin},
@@ -28,7 +30,7 @@ use crate::{
 /// The time that a client has to end a stream after the answer. Then the stream is reset.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The requests of one connection that were answered and have not ended.
+/// The requests on one connection that have been answered, but whose bodies the client has not finished sending.
 pub struct LateData {
     /// The requests that `read` has not picked up yet. `None` if the connection is about to end.
     new: Mutex<Option<Vec<Incoming>>>,
@@ -59,7 +61,7 @@ impl LateData {
             Poll::<()>::Pending
         });
         select(reading, pin!(shutdown.sent())).await;
-        // The connection ends when none of its streams is open.
+        // Drop the remaining requests, because the connection cannot close while any of its streams is open.
         drop(requests);
         *self.new.lock() = None;
         pending().await
@@ -71,7 +73,7 @@ async fn read(mut request: Incoming, timeout: Sleep) {
     select(pin!(reading), timeout).await;
 }
 
-/// The body of a request. If it is dropped before its end, the rest is read.
+/// The body of a request. If it is dropped before its end, [`LateData`] reads and discards the rest.
 pub struct Request {
     /// The body, or `None` once it has ended.
     body: Option<Incoming>,

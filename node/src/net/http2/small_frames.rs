@@ -1,9 +1,9 @@
 //! Joins a client's small DATA frames before h2 reads them.
 //!
-//! h2 closes a connection on which a few thousand small frames wait for their calls, even if the client stays within
-//! its flow-control windows. etcd's clients reach that limit: they renew all due leases at once, each in its own frame,
-//! and do so again if the answers are slow. In HTTP/2 the boundaries between a stream's DATA frames have no meaning, so
-//! frames that arrive together can be joined.
+//! h2 closes a connection on which a few thousand small frames are waiting to be read by their calls, even if the
+//! client stays within its flow-control windows. etcd's clients reach that limit: they renew all due leases at once,
+//! each in its own frame, and do so again if the answers are slow. In HTTP/2 the boundaries between a stream's DATA
+//! frames have no meaning, so frames that arrive together can be joined.
 //!
 //! A client may also make thousands of calls at once, whose frames cannot be joined. So h2 gets a limited number of
 //! frames at a time, and then the calls get to consume them.

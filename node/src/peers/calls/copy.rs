@@ -1,5 +1,5 @@
-//! A member that is being repaired fetches a peer's data: `GET /detcd/snapshot`. The answer is a snapshot file and its
-//! checksum.
+//! A member that is being repaired calls `GET /detcd/snapshot` to fetch a peer's data. The answer is a snapshot file
+//! and its checksum.
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub const PATH: &str = "/detcd/snapshot";
 const INDEX: &str = "X-Detcd-Index";
 const REASON_BYTES_MAX: usize = 4 << 10;
 
-/// Answers a member. The error says why there is no snapshot for it now.
+/// Answers a peer's request for a snapshot. An error says why this member cannot provide one now.
 pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<StreamedBody, String> {
     let view = context.handle.view().await.map_err(|error| error.to_string())?;
     if view.applied() < Index(hex(headers, INDEX).unwrap_or_default()) {
@@ -57,7 +57,7 @@ pub struct Asker<'a> {
 }
 
 impl Asker<'_> {
-    /// Receives a snapshot of at least the index `from`. Also returns the member that has sent it.
+    /// Downloads a snapshot whose index is at least `from`. Also returns the id of the member that sent it.
     pub async fn fetch(&self, url: &str, from: Index, into: &Snapshots) -> Result<(MemberId, Download), String> {
         let patience = Duration::from_millis(self.config.limits.snapshot_stall_timeout_ms);
         let (head, body) = self.ask(url, from, patience).await.map_err(|error| error.to_string())?.into_parts();

@@ -14,7 +14,7 @@ use crate::{
     runtime::host::Host,
 };
 
-/// A request waits while this many are under way.
+/// The maximum number of concurrent requests to the leader. Further requests wait.
 const CONNECTIONS_MAX: usize = 64;
 /// The longest time that a connection may be idle and still be reused. etcd closes a connection that has been idle for
 /// 5 s.

@@ -21,8 +21,8 @@ use crate::{
 pub const PATH: &str = "/members/hashkv";
 /// The largest request, in bytes.
 const QUESTION_BYTES_MAX: usize = 4 << 10;
-/// The longest time that this member waits for a revision which it does not have yet, when a peer asks for the hash at
-/// that revision. Without the wait, a follower could hardly be compared while clients write.
+/// When a peer asks for the hash at a revision that this member has not reached, the member waits up to this long for
+/// that revision. Without the wait, a follower's data could rarely be compared while clients are writing.
 const LAG_MAX: Duration = Duration::from_millis(500);
 const LAG_CHECK: Duration = Duration::from_millis(10);
 
@@ -59,14 +59,14 @@ pub struct PeerHash {
     pub hash: HistoryHash,
     /// The current revision of that member's store.
     pub present: Revision,
-    /// Identifies the run of that member's process. etcd sends none.
+    /// An id of the answering member's process, which changes at each start. `None` for an etcd member.
     pub run: Option<u64>,
     /// See [`DirectoryId::is_confirmed`](crate::storage::directory_id::DirectoryId::is_confirmed). It is never true for
     /// an etcd member.
     pub is_confirmed: bool,
 }
 
-/// Answers another member. An error has the status and the text of etcd's answer.
+/// Answers a peer's request for a hash. An error holds the HTTP status and text that etcd would send.
 pub async fn answer<B>(context: &Context, body: B) -> Result<String, (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -93,8 +93,8 @@ where
     Ok(serde_json::to_string(&answer).expect("plain data"))
 }
 
-/// Waits a little for a revision that is committed. Returns true if this member still lacks the revision although it
-/// has applied the entry that should have made it.
+/// Waits briefly for this member to reach a revision that is known to be committed. Returns true if the revision is
+/// still missing after a linearizable read, when the entry that should have created it must have been applied.
 async fn lacks_for_good(host: &Host, handle: &Handle, revision: Revision) -> bool {
     let end = host.clock.now() + LAG_MAX;
     while handle.status().revision < revision {
@@ -108,7 +108,7 @@ async fn lacks_for_good(host: &Host, handle: &Handle, revision: Revision) -> boo
     false
 }
 
-/// Asks the member at `url`. The error says why there is no hash.
+/// Asks the member at `url` for the hash of its history. An error says why no hash was obtained.
 pub async fn ask(
     host: &Host,
     cluster: ClusterId,

@@ -141,7 +141,7 @@ impl LeaseClient {
                 if error.is_timeout() {
                     return Err(error.into());
                 }
-                // A leader that runs etcd speaks only HTTP/1.
+                // Retry over HTTP/1, because the leader may run etcd, which does not speak HTTP/2 to peers.
                 let etcd = Arc::new(EtcdLeader::new(url.clone()));
                 let answer = etcd.ask(host, request(url, path.to_owned())?, ANSWER_BYTES_MAX).await?;
                 let mut last = self.last.lock();
@@ -168,7 +168,8 @@ impl LeaseClient {
         (last.connection.clone(), last.etcd.clone())
     }
 
-    /// Lets the next request open a new connection.
+    /// Stops using `connection`, so that the next request opens a new one. Does nothing if it has already been
+    /// replaced.
     fn forget(&self, connection: &Arc<SharedConnection>) {
         let mut last = self.last.lock();
         if Arc::ptr_eq(&last.connection, connection) {
@@ -212,7 +213,7 @@ fn decode(call: LeaseCall, body: Bytes) -> Option<LeaseState> {
     Some(LeaseState { granted_ttl: response.granted_ttl, ttl_left: response.ttl })
 }
 
-/// Answers another member. An error has the status and the text of etcd's answer.
+/// Answers a lease request that a peer has forwarded. An error holds the HTTP status and text that etcd would send.
 pub async fn answer<B>(host: &Host, handle: &Handle, path: &str, body: B) -> Result<Vec<u8>, (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,

@@ -60,7 +60,7 @@ async fn probe(
     Ok((connection, clock.now().saturating_sub(begun)))
 }
 
-/// Answers a probe as etcd does. etcd members warn if the time in it is far from their own.
+/// Answers a probe as etcd does. etcd members warn if the timestamp in the answer is far from their own clock.
 pub fn answer(clock: &dyn Clock) -> String {
     let now = clock.wall();
     let now = Timestamp { seconds: now.as_secs() as i64, nanos: now.subsec_nanos() as i32 };

@@ -60,8 +60,8 @@ pub async fn ask_to_promote(
         StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| None),
         StatusCode::NOT_FOUND => Err(Some(RequestError::MemberNotFound)),
         StatusCode::PRECONDITION_FAILED => {
-            // etcd answers with this status both if the member is no learner and if the learner is not ready. Only the
-            // texts differ.
+            // etcd uses this status in two cases: the member is not a learner, or the learner is not ready. Only the
+            // response text tells them apart.
             let text = String::from_utf8_lossy(answer.body());
             let ready = !text.contains(&RequestError::LearnerNotReady.to_string());
             Err(Some(if ready { RequestError::NotLearner } else { RequestError::LearnerNotReady }))

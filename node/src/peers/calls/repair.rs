@@ -30,7 +30,7 @@ pub struct Order {
     pub run: u64,
 }
 
-/// Answers another member. An error has the status and the text of the answer.
+/// Handles a repair order from a peer. An error holds the HTTP status and text of the response.
 pub async fn answer<B>(context: &Context, body: B) -> Result<(), (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -50,7 +50,7 @@ where
 pub async fn obey(host: &Host, handle: &Handle, directory: &DirectoryId, by: OrderedBy) -> Result<(), &'static str> {
     if by == OrderedBy::Check {
         // The leader should order a repair only if this member's data is confirmed. Check that here too, because a
-        // leader of an earlier release does not.
+        // leader that runs an earlier release skips the check.
         if !directory.is_confirmed() {
             return Err("it may have the only right data, because all members have never had the same as it");
         }

@@ -60,7 +60,7 @@ pub fn parse(answer: &Bytes) -> Option<MinorVersion> {
     serde_json::from_slice::<Version>(answer).ok()?.etcdserver.parse().ok()
 }
 
-/// Asks every other member, at its peer URLs. Returns `None` if one of them has no answer.
+/// Requests `path` from every other member, and returns the response bodies. Returns `None` if any request fails.
 pub async fn ask_others(host: &Host, overview: &Overview, path: &str) -> Option<Vec<Bytes>> {
     let within = Duration::from_millis(overview.limits.request_timeout_ms);
     answers(host, overview, path, within).await.into_iter().map(|(_, answer)| answer.ok()).collect()
@@ -102,7 +102,7 @@ async fn ask(host: &Host, urls: &[String], path: &str, within: Duration) -> Answ
 pub fn version_json(handle: &Handle) -> String {
     let cluster = handle.cluster_version();
     let cluster = cluster.as_deref().unwrap_or("not_decided");
-    // In etcd's order, because scripts cut the version out by its position.
+    // Keep etcd's order of fields, because scripts extract the version by its position.
     let cluster = serde_json::Value::from(cluster);
     format!(r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":{cluster},"storage":{cluster}}}"#)
 }

@@ -1,5 +1,5 @@
-//! The second stream that a member of etcd dials, for appends in a shorter encoding: `GET /raft/stream/msgapp/ID`. See
-//! `server/etcdserver/api/rafthttp/stream.go`.
+//! In addition to the main message stream, an etcd member dials a second stream, which carries appends in a more
+//! compact encoding: `GET /raft/stream/msgapp/ID`. See `server/etcdserver/api/rafthttp/stream.go`.
 //!
 //! This member sends its appends on the first stream, as etcd allows. But without the second one, etcd counts this
 //! member as inactive, and rejects conf changes. So this member serves the stream, but sends only keep-alives on it.

@@ -252,7 +252,7 @@ impl Connection<'_> {
     }
 
     fn poll_connection(&mut self, cx: &mut TaskContext<'_>) {
-        // The future that waits for the connection reports how it ended.
+        // Ignore the connection's result, because the future passed to `drive` reports how the connection ended.
         if let Some(driving) = &mut self.driving
             && driving.as_mut().poll(cx).is_ready()
         {

@@ -40,9 +40,9 @@ struct Queue {
     /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
     connection: u64,
     connections: u64,
-    /// Whether, since the last tick, the peer has taken something from the queue, or a message was added while the
-    /// queue was empty. Adding to a queue that is not empty does not count, so that a peer which takes nothing is
-    /// noticed.
+    /// Whether there was activity since the last tick: either the peer took something from the queue, or a message was
+    /// added to the empty queue. Adding to a queue that is not empty does not count, so that a peer which takes nothing
+    /// is noticed.
     active: bool,
     quiet_ticks: u64,
 }
@@ -112,8 +112,8 @@ impl Outgoing {
     }
 
     /// Starts a new connection to this peer, and ends the previous one. The new connection sends what is still queued.
-    /// But if the old one had begun to send `parts`, the rest of those is dropped, because it may start in the middle
-    /// of a message.
+    /// But if the old connection had begun to send `parts`, the remainder of `parts` is dropped, because it may start
+    /// in the middle of a message.
     pub fn attach(peer: &Arc<Peer>) -> Body {
         let outgoing = &peer.outgoing;
         let connection = {

@@ -141,8 +141,8 @@ fn next_message(buffer: &mut BytesMut) -> Option<Bytes> {
     Some(buffer.split_to(length).freeze())
 }
 
-/// Takes a message from a peer that has passed the checks of a stream. An error has the status and the text of the
-/// answer.
+/// Handles a raft message that arrives as `POST /raft`. The peer must already have passed the same checks as for
+/// opening a stream. An error holds the HTTP status and text of the response.
 pub async fn take<B>(context: &Context, peer: &Peer, headers: &HeaderMap, body: B) -> Result<(), (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -163,8 +163,8 @@ where
     if message.to() != context.member {
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch\n".into()));
     }
-    // A former leader that runs etcd forwards a read in the name of its original sender. It can be dropped, because
-    // that sender retries.
+    // Drop a message that the peer only relays. A former leader that runs etcd forwards read requests in the name of
+    // their original sender, and that sender will retry.
     if message.from() == peer.id {
         context.handle.push(DriverInput::Message(message));
     }

@@ -1,4 +1,4 @@
-//! JSON Web Tokens (RFC 7519) with etcd's claims (`server/auth/jwt.go`). Any member with the key recognises them, also
+//! JSON Web Tokens (RFC 7519) with etcd's claims (`server/auth/jwt.go`). Any member with the key recognises them, even
 //! after a restart.
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Returns the token's caller, or `None` if the token is not valid at this time since the Unix epoch.
+    /// Returns the token's caller, or `None` if the token is not valid at `wall`, which is the time since the Unix
+    /// epoch.
     pub fn caller_at(&self, wall: Duration) -> Option<Caller> {
         (self.not_before..self.expiry).contains(&wall.as_secs_f64()).then(|| self.caller.clone())
     }

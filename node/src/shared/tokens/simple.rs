@@ -1,7 +1,7 @@
 //! Simple tokens. Each consists of 16 random letters, a dot, and the log index of its log-in entry minus one.
 //!
-//! As in etcd's `server/auth/simple_token.go`, each member keeps them in memory, and forgets one that it has not seen
-//! for some time. The client then logs in again.
+//! As in etcd's `server/auth/simple_token.go`, each member keeps them in memory, and forgets a token that has not been
+//! used for some time. The client then logs in again.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use detcd_core::{limits::SIMPLE_TOKENS_MAX, state_machine::auth::Login, types::Index};

@@ -6,10 +6,10 @@
 //! INDEX.received.db.xxh3   of a snapshot from a leader
 //! ```
 //!
-//! Each line of such a file is the checksum of a file that was, or was meant to become, `db`. If a member stopped while
-//! it was writing a checkpoint, two tasks wrote snapshots of the same index, and only the checksum of the one that did
-//! not become `db` may be left. Both had the same data. So `db` is intact if encoding its data again gives that
-//! checksum.
+//! Each line of such a file is the checksum of a file that was, or was meant to become, `db`. When a member was stopped
+//! in the middle of a checkpoint, two tasks wrote snapshots of the same index. The only remaining checksum may then
+//! belong to the snapshot that did not become `db`. Both snapshots had the same data. So `db` is intact if encoding its
+//! data again gives that checksum.
 use std::{collections::BTreeSet, path::Path};
 
 use detcd_core::{

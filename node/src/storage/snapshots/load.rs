@@ -29,8 +29,8 @@ use crate::{
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The number of chunks to keep in memory while loading a file that etcd wrote, whose pages are in no order.
 const CHUNKS_KEPT: usize = 64;
-/// The bounds for the number of chunks to keep in memory while loading a file that detcd wrote. Within them, the kept
-/// chunks amount to the file's size divided by [`KEPT_DIVISOR`]. They add to the memory that a start needs.
+/// The bounds for the number of chunks to keep in memory while loading a file that detcd wrote. Within these bounds,
+/// the kept chunks amount to the file's size divided by [`KEPT_DIVISOR`]. They add to the memory that a start needs.
 const OWN_CHUNKS_KEPT: RangeInclusive<usize> = 6..=24;
 const KEPT_DIVISOR: u64 = 16;
 /// The most chunks that are read ahead in one batch, while the parser goes through the file in order. A batch also has
@@ -43,7 +43,7 @@ pub struct Loaded {
     /// Whether the file is the checkpoint of a member that kept running. Such a file is complete only together with
     /// that member's WAL.
     pub is_of_running_member: bool,
-    /// The computed checksum of a detcd file that carries none, because an earlier release wrote it.
+    /// The computed checksum, if an earlier detcd release wrote the file and so stored no checksum inside it.
     pub unchecked: Option<[u8; Checksum::BYTES]>,
 }
 

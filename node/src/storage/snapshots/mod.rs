@@ -7,8 +7,9 @@
 //!             tmp-*, db.tmp*    files being written or received, by detcd and by etcd; removed at a restart
 //! ```
 //!
-//! The head of the parent module has the order in which these files and the WAL's records become durable. A received
-//! snapshot that a crash left beside `db`, although its WAL record is durable, gets its final name at the restart.
+//! The documentation of the parent module gives the order in which these files and the WAL's records become durable. If
+//! the member crashes after the WAL record of a received snapshot is durable, but before that snapshot is renamed to
+//! `db`, the restart does the rename.
 //!
 //! Several tasks may write snapshots at the same time, even of the same index: a checkpoint, the last one before the
 //! member stops, and a snapshot from a leader. They cannot harm each other:

@@ -69,7 +69,8 @@ pub async fn receive(
     result
 }
 
-/// A snapshot that this member has fetched for a repair. No start uses it while it has its temporary name.
+/// A snapshot that this member has fetched for a repair. As long as the file has its temporary name, a restart does not
+/// load it.
 pub struct Download {
     pub snapshot: Snapshot,
     names: [String; 2],
@@ -86,7 +87,7 @@ impl Download {
         Ok(Download { snapshot: stored?, names })
     }
 
-    /// Gives the download the name of a received snapshot.
+    /// Renames the downloaded files to the names that a snapshot received from a leader would have.
     pub async fn keep(&self, snapshots: &Snapshots) -> io::Result<()> {
         keep(snapshots, &self.names, &self.snapshot).await
     }

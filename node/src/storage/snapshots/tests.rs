@@ -190,7 +190,7 @@ async fn a_file_of_an_earlier_release_needs_the_checksum_of_any_writer_of_its_da
             checksums.iter().for_each(|checksums| put(name, checksums.clone().into()));
             let loaded = snapshots.load_in_use(Index(5), None).await.map(|loaded| loaded.state_machine.applied());
             assert_eq!(loaded.is_ok(), is_valid, "{checksums:?}: {loaded:?}");
-            // The next checkpoint carries its checksum, so these files go.
+            // The next checkpoint contains its own checksum, so the separate checksum files are removed.
             snapshots.purge().await.unwrap();
             assert_eq!(disk.files.lock().len(), 1);
         }

@@ -52,7 +52,7 @@ use crate::{
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
 /// An upper bound for the size of a hard state record, or of an entry record without its data.
 const RECORD_BYTES: usize = 64;
-/// Entries with this many bytes in total take so long to encode that another thread does it.
+/// If the entries have this many bytes in total, they are encoded on another thread, because that takes a long time.
 const LARGE_BYTES: usize = 256 << 10;
 
 pub struct Wal {
@@ -100,7 +100,8 @@ pub struct OpenedLog {
 
 impl OpenedLog {
     /// Returns the entries after the log's start and up to `last`. Where the log is not in memory, only its outline is
-    /// returned, which is enough to tell the terms and the members.
+    /// returned (the first entry of each term, and the entries about membership), which is enough to tell the terms and
+    /// the members.
     pub fn outline_until(&self, last: Index) -> Vec<Entry> {
         self.outline.iter().chain(&self.recovered.entries).take_while(|entry| entry.index <= last.0).cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Reads the segments of a log in parts, so that the memory for that does not grow with the log.
+//! Reads the segments of a log in parts, so that memory use does not grow with the size of the log.
 use std::{
     ops::Range,
     path::{Path, PathBuf},
@@ -34,12 +34,12 @@ pub struct LogReader {
     /// The mode in which the last segment is opened. All others are opened for reading.
     last: Open,
     current: Option<OpenSegment>,
-    /// See [`Replay::release`].
+    /// The approximate number of bytes of entries to keep in memory (see [`Replay::release`]).
     kept_bytes: u64,
     pub replay: Replay,
-    /// The number of bytes of the records in the segments that have ended.
+    /// The total size of the records in the segments that have been read completely, in bytes.
     pub bytes: u64,
-    /// The last segment, once it has ended.
+    /// The last segment, once it has been read completely.
     pub tail: Option<Tail>,
 }
 
@@ -68,7 +68,8 @@ impl LogReader {
         }
     }
 
-    /// Reads the next part. Returns the entries that the replay has released, or `None` after the last part.
+    /// Reads the next part of the log. Returns the old entries that the replay no longer keeps in memory, or `None`
+    /// after the last part.
     pub async fn next(&mut self) -> Result<Option<Vec<Entry>>, Failure> {
         if self.current.is_none() {
             self.current = self.open_next().await?;
@@ -165,8 +166,8 @@ mod tests {
         Segment { disk, dir: Path::new(DIR), sequence: 0, first: Index(0), size: SIZE as u64 }
     }
 
-    /// Returns the reader at the end of a segment that begins with `bytes`, and the number of entries that it has
-    /// released.
+    /// Reads a segment that begins with `bytes` to its end. Returns the reader, and the number of entries that it
+    /// released from memory.
     async fn read(disk: &Arc<Memory>, bytes: &[u8]) -> Result<(LogReader, usize), Failure> {
         segment(disk).create(bytes.to_vec()).await?;
         let mut reader = LogReader::new(disk.clone(), Path::new(DIR), vec![(0, Index(0))], Open::Write, 0);

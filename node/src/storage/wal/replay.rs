@@ -64,19 +64,19 @@ pub enum Progress {
 struct LogStart {
     index: Index,
     /// Whether the index was inferred from the first entry instead of read from a snapshot record. If so, a later entry
-    /// may have a lower index. That happens if the first segment that is read begins with entries which a later leader
-    /// has overwritten, starting at an earlier index.
+    /// may have a lower index. For example, the first segment may begin at entry 9, and a later leader may have
+    /// overwritten the log from entry 8 on.
     is_inferred: bool,
 }
 
-/// A snapshot record that no commit index has reached yet. Both are written at once. If a crash has left only the
-/// record, the log continues as if the record did not exist.
+/// A snapshot record that no commit index has reached yet. The record and its commit index are written together. If a
+/// crash has left only the record, the log continues as if the record did not exist.
 struct PendingRecord {
     record: WalSnapshot,
     /// The offset of the record in the last segment, and the checksum up to there.
     position: Option<(usize, u32)>,
-    /// The log from before this record, if the record has invalidated it because it belongs to another history. It is
-    /// restored if the record is dropped.
+    /// The log as it was before this record. It is set if that log belongs to another history, so that the record
+    /// invalidated it. The log is restored if the record is dropped.
     replaced: Option<Log>,
 }
 
@@ -124,8 +124,8 @@ impl Replay {
         Ok(Progress::EndsAt(end))
     }
 
-    /// Takes the oldest entries, so that about `kept_bytes` of memory remain. Only entries before the commit index are
-    /// released, because no later record can replace them.
+    /// Removes and returns the oldest entries, so that the remaining entries use about `kept_bytes` of memory. Only
+    /// entries before the commit index are released, because no later record can replace them.
     pub fn release(&mut self, kept_bytes: u64) -> Vec<Entry> {
         // Release nothing while a snapshot record is pending, because the log may still be reset to what it was before
         // that record.
@@ -196,7 +196,7 @@ impl Replay {
         if entry.index <= floor.0 || entry.index > last.0 + 1 {
             return Err(format!("entry {} follows entry {last}", entry.index));
         }
-        // An entry replaces an earlier one of the same index, and all that follow that one.
+        // An entry with an existing index replaces the old entry at that index, and discards all entries after it.
         self.log.entries.truncate((entry.index - floor.0) as usize - 1);
         self.log.entries.push_back(entry);
         Ok(())
@@ -401,7 +401,8 @@ mod tests {
         replay.segment(&bytes, false).unwrap();
         assert_eq!(replay.release(5 * ENTRY_BYTES).len(), 4);
         assert_eq!(replay.release(0), [5, 6].map(|index| of_term(index, 3)));
-        // A checkpoint of a released entry keeps the log, and an entry that is not committed can still be replaced.
+        // A checkpoint at an entry that was released from memory does not invalidate the log. An uncommitted entry can
+        // still be replaced.
         let mut next = Vec::new();
         let mut writer = Writer::new(replay.crc);
         writer.begin(&mut next, Metadata { member: MemberId(1), cluster: ClusterId(2) }, Some(state(7)));

@@ -38,7 +38,7 @@ pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
 impl Comparison {
     /// Sorts the members whose hashes can be compared into groups with the same data. If there are several groups, the
     /// group with a quorum of the voters has the right data. `is_ahead` says whether a member has revisions that the
-    /// member `first` lacks, although it ought to have them.
+    /// member `first` should also have, but lacks.
     pub fn new(
         membership: &Membership,
         (first, own): (MemberId, PeerHash),
@@ -88,7 +88,8 @@ impl Comparison {
         self.with(Standing::Same).any(|same| same == member)
     }
 
-    /// Returns the members whose data is wrong. Member 0 stands for the whole cluster, if no quorum has the same data.
+    /// Returns the members whose data is wrong. If the data differs and no quorum agrees, returns the member id 0,
+    /// which stands for the whole cluster.
     pub fn corrupt(&self) -> Vec<MemberId> {
         self.with(Standing::Differs).chain(self.with(Standing::Disputed).take(1).map(|_| MemberId(0))).collect()
     }
@@ -103,9 +104,10 @@ impl Comparison {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Returns whether the data of `member` is wrong beyond doubt: it is confirmed (it once matched the data of all
-    /// members), and a quorum of voters whose data is confirmed too now agrees on other data. A single voter does not
-    /// count as such a quorum. In any other case the member may have the last correct data.
+    /// Returns whether the data of `member` is wrong beyond doubt. Two conditions must hold. First, its data is
+    /// confirmed, which means that it once matched the data of all members. Second, a quorum of voters with confirmed
+    /// data now agrees on different data. A single voter does not count as such a quorum. In any other case `member`
+    /// may hold the last correct copy.
     pub fn convicts(&self, membership: &Membership, member: MemberId) -> bool {
         let is = |id, standing| self.members.get(&id).is_some_and(|it| it.is_confirmed && it.standing == standing);
         let witnesses = membership.voters().filter(|voter| is(voter.id, Standing::Same)).count();

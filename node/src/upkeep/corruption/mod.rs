@@ -2,9 +2,9 @@
 //! compactions. etcd's checks are `InitialCheck`, `PeriodicCheck` and `CompactHashCheck` in
 //! `server/etcdserver/corrupt.go`.
 //!
-//! The check at the start keeps a member with wrong data from serving clients. The leader does the other two, and
-//! raises the alarm CORRUPT, which makes all members reject requests to the store. With `--auto-repair` the member is
-//! repaired instead. Only hashes are compared, and only if they cover the same revisions.
+//! The check at the start keeps a member with wrong data from serving clients. The leader runs the other two checks. If
+//! it finds a difference, it raises the alarm CORRUPT, which makes all members reject requests to the store. With
+//! `--auto-repair` the member is repaired instead. Only hashes are compared, and only if they cover the same revisions.
 //!
 //! A majority may be wrong: a leader passes its data on in snapshots, and members may have been set up anew. So a check
 //! orders a repair only among members whose data is confirmed (`storage/directory_id.rs`).
@@ -39,8 +39,8 @@ const STARTED_CHECK: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: usize = 3;
 /// The pause between two attempts, in which the other members can apply that compaction.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
-/// The pause between two attempts at a confirmation doubles up to this time, because each attempt makes all members
-/// read all their data.
+/// The longest pause between two attempts to confirm that all members have the same data. The pause doubles after each
+/// attempt, because an attempt makes all members read all their data.
 const CONFIRMATION_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
@@ -56,8 +56,10 @@ impl Checker {
         Checker { host, handle, directory, auto_repair }
     }
 
-    /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until
-    /// everything is applied that was committed at the start. Members that do not answer prove nothing.
+    /// Runs the startup check: waits until the entries up to `committed` are applied, and then compares hashes with the
+    /// peers. Peers that do not answer are ignored. Fails if a peer's data differs, with two exceptions under
+    /// `--auto-repair`: it succeeds if a quorum agrees with this member, and it never returns if a repair of this
+    /// member begins.
     pub async fn check_at_start(&self, committed: Index, election: Duration) -> Result<(), Failure> {
         while self.handle.status().applied < committed {
             self.host.clock.sleep(STARTED_CHECK).await;
@@ -80,7 +82,7 @@ impl Checker {
         Err(Failure::DifferentData { member, peer: *peer, revision: own.revision })
     }
 
-    /// Checks the current data again and again, while this member leads.
+    /// Compares the members' current data at every `interval`, while this member is the leader.
     pub async fn run(self, interval: Duration) {
         loop {
             self.host.clock.sleep(interval).await;
@@ -92,7 +94,7 @@ impl Checker {
         }
     }
 
-    /// Checks the hashes of the last compactions again and again, while this member leads.
+    /// Compares the members' hashes of recent compactions at every `interval`, while this member is the leader.
     pub async fn run_for_compactions(self, interval: Duration) {
         // A compaction at revision 0 cannot be compared, because to a peer that number means its current revision.
         let mut checked = Revision(0);
@@ -120,7 +122,8 @@ impl Checker {
         }
     }
 
-    /// Whenever this member's data is not confirmed, compares it until all members have the same.
+    /// Whenever this member's data is unconfirmed, compares it with the peers' data repeatedly until all members agree,
+    /// and then marks it as confirmed.
     pub async fn keep_confirmed(self) {
         loop {
             self.directory.unconfirmed().await;
@@ -171,7 +174,8 @@ impl Checker {
     async fn compare_once(&self) -> Result<Comparison, RequestError> {
         let before = self.own_hash().await?;
         let answers = self.ask_peers(before).await;
-        // After this read, this member has applied everything that any other one had applied when it answered.
+        // After this linearizable read, this member has applied everything that any peer had applied at the time of its
+        // answer.
         let view = self.handle.read().await?;
         let (revision, compacted) = (view.store.revision(), view.store.compacted());
         Ok(self.judge(before, &answers, |answer| answer.present > revision || answer.hash.compacted > compacted))
@@ -197,8 +201,8 @@ impl Checker {
         ask_others(&self.host, self.handle.cluster, others, own, self.timeout()).await
     }
 
-    /// Asks the peers for their hashes. Once a quorum has this member's data, the others get only one more election
-    /// timeout. Otherwise a peer that hangs would keep this member from serving clients.
+    /// Asks the peers for their hashes. Once a quorum agrees with this member's hash, the remaining peers get only one
+    /// more election timeout to answer. Otherwise a peer that hangs would keep this member from serving clients.
     async fn ask_peers_at_start(&self, own: HistoryHash, election: Duration) -> Answers {
         let membership = self.handle.membership();
         let others = membership.members().filter(|member| member.id != self.handle.member);

@@ -63,7 +63,7 @@ impl TestCa {
         IdentityFiles { cert: named("--cert", cert_path), key: named("--key", key_path) }
     }
 
-    /// Returns the TLS flags of a member whose certificate is of this CA.
+    /// Returns the TLS flags of a member whose certificate was issued by this CA.
     fn member(&self, name: &str, hosts: &[&str]) -> TlsFlags {
         let side = ListenerFlags {
             listens: true,
@@ -220,7 +220,7 @@ async fn a_renewed_certificate_needs_no_restart() {
     let flags = ca.member("m2", &["127.0.0.1"]);
     let connects = async || connect(Tls::load(&flags).unwrap(), address).await;
     connects().await.unwrap();
-    // File systems may note times in steps of some milliseconds.
+    // Wait between writes, because file timestamps may have a granularity of several milliseconds.
     let pause = || tokio::time::sleep(Duration::from_millis(20));
     pause().await;
     ca.issue("m1", &["10.0.0.9"]);

@@ -1,4 +1,4 @@
-//! Critical extensions: those about policies, and others.
+//! Tests certificates with critical extensions, both policy extensions and others.
 use rcgen::CustomExtension;
 use rustls::{
     CertificateError,

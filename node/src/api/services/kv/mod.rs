@@ -254,8 +254,8 @@ impl Api {
     }
 }
 
-/// Returns the error for a write that was applied, but whose answer cannot be sent. Clients would take the original
-/// code of `status` for a rejection, and write again.
+/// Returns the error for a write that was applied, but whose answer cannot be sent. The code of `status` is replaced,
+/// because clients would mistake it for a rejection and repeat the write.
 fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
 }

@@ -154,8 +154,8 @@ impl Maintenance for Api {
 }
 
 impl Api {
-    /// Checks, begins or ends a downgrade. Returns the current cluster version. The leader changes it some seconds
-    /// later.
+    /// Checks, begins or ends a downgrade. Returns the current cluster version. The leader updates the cluster version
+    /// a few seconds later.
     async fn change_downgrade(
         &self,
         who: &Credentials,

@@ -23,7 +23,7 @@ use crate::{
     runtime::host::Sleep,
 };
 
-/// The messages that a gRPC call answers, as JSON.
+/// The response messages of a gRPC call, converted to JSON.
 pub struct Answers {
     api: Arc<Api>,
     body: Body,
@@ -152,7 +152,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// Waits for a part of the call, at most until its deadline.
+/// Awaits one step of a gRPC call. Fails if the call's deadline passes first.
 async fn before<F: Future>(deadline: &mut Option<Sleep>, part: F) -> Result<F::Output, Status> {
     let Some(deadline) = deadline else { return Ok(part.await) };
     match select(pin!(part), deadline).await {

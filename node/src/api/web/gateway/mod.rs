@@ -1,8 +1,8 @@
 //! The JSON gateway: `POST /v3/kv/range` with a JSON object calls `etcdserverpb.KV/Range`, and answers with a JSON
 //! object. etcd sets up its gateway with `registerGateway` in `server/embed/serve.go`.
 //!
-//! Each request becomes a gRPC call of this member, so that both ways have the same effect. If the method answers with
-//! a stream, each message becomes one line.
+//! Each request becomes a gRPC call of this member, so that JSON and gRPC requests behave the same. If the method
+//! answers with a stream, each message becomes one line.
 mod answers;
 mod requests;
 pub mod websocket;
@@ -101,7 +101,7 @@ fn method_at(path: &str) -> Option<MethodDescriptor> {
     Some(json::method(name).expect("each route is for a method of a `.proto` file"))
 }
 
-/// Answers a request for a path that [`has`] knows.
+/// Answers a gateway request. [`has`] must be true for its path.
 pub async fn respond<B>(api: Arc<Api>, request: http::Request<B>) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
@@ -135,7 +135,8 @@ where
     }
 }
 
-/// Sends long texts in parts, so that a slow client can be told from one that reads nothing.
+/// Builds the response for a successful call. Long texts are sent in parts, so that a slow client can be distinguished
+/// from a client that reads nothing.
 fn succeeded(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static, part_bytes: usize) -> Response<Body> {
     let chunks = texts.flat_map(move |mut text| {
         stream::iter(from_fn(move || {

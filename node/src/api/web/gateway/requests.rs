@@ -30,7 +30,8 @@ pub struct Requests<B> {
     /// The scanner that finds the end of the first JSON object in `text`.
     end: ObjectEnd,
     kind: MessageDescriptor,
-    /// Whether the call takes a stream of messages. If not, it takes one, which is empty if the body is.
+    /// Whether the call takes a stream of messages. If not, it takes exactly one message, and an empty body stands for
+    /// an empty message.
     is_stream: bool,
     /// The bytes of JSON that were converted since a decoder thread last converted an object: see
     /// [`CONVERTED_BYTES_MAX`].

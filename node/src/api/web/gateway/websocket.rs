@@ -164,8 +164,9 @@ impl WebSocket {
     }
 }
 
-/// Returns the code with which the client closes the WebSocket, if it does so. A member that stops does not wait for
-/// the first request.
+/// Reads the client's messages, and forwards them to `requests` and `pings`. Returns the encoded close code if the
+/// client sends a close frame, and `None` otherwise. If the member begins to shut down before the first request has
+/// arrived, it returns `None` at once.
 async fn receive(
     api: &Api,
     source: impl Stream<Item = Result<Message>>,
@@ -220,7 +221,8 @@ impl Writer {
         self.write(&mut *self.io.lock().await, opcode, payload).await
     }
 
-    /// Writes a long payload in parts, so that a slow client can be told from one that reads nothing.
+    /// Writes one frame. A long payload is written in parts, so that a slow client can be distinguished from a client
+    /// that reads nothing.
     async fn write(&self, io: &mut WriteHalf<TokioIo<Upgraded>>, opcode: OpCode, mut payload: Bytes) -> io::Result<()> {
         let mut head = Vec::new();
         let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
@@ -245,7 +247,7 @@ impl Writer {
         }
     }
 
-    /// Sends the last frame, and waits until the socket has everything.
+    /// Sends the close frame, and waits until everything has been written to the socket.
     async fn close(&self, code: Bytes) {
         let mut io = self.io.lock().await;
         let _unsent = self.unsent.part(Bytes::new());
