@@ -43,7 +43,8 @@ pub struct Permission {
     pub writes: bool,
 }
 
-/// The token of a call. It is identified by the login that returned it, because its text differs from run to run.
+/// The auth token that a call carries. A token is identified by the login call that returned it, because the token's
+/// text differs from run to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {

@@ -1,10 +1,12 @@
-//! Requests about locks and elections. A *contest* is one of the two, and has a name. Each client that takes part is a
-//! *contender*, and has a key below the name. The contender with the oldest key has its turn.
+//! Requests about locks and elections. A *contest* is a named lock or election. Each client that takes part is a
+//! *contender*, and owns a key with the contest's name as its prefix. The contender with the oldest key holds the lock,
+//! or leads.
 use serde::{Deserialize, Serialize};
 
 use super::Text;
 
-/// A request to the Lock or Election service. `wait_ms` is how long the client waits for its turn, or observes.
+/// A request to the Lock or Election service. `wait_ms` is how long the client waits to get the lock or win the
+/// election, or how long it observes the election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Concurrency {

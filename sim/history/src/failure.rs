@@ -7,13 +7,12 @@ use serde::{Deserialize, Serialize};
 /// The ways in which a run can be aborted. In a `Failure`, one of these takes the place of the checker's name, and
 /// `cause` says what happened.
 const ABORTS: [&str; 8] = ["panic", "check", "program", "hang", "memory", "exit", "incomplete", "contract"];
-/// Takes the place of the checker's name in a `Failure` if the run is undecided. `cause` then says what was not checked
-/// or not tried.
+/// The value of `Failure::checker` for a run that is undecided. `cause` then says what was not checked or not tried.
 pub const UNDECIDED: &str = "undecided";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Failure {
-    /// The checker, or the kind of an abort.
+    /// The name of the checker that failed or, if the run was aborted, one of `ABORTS`.
     pub checker: String,
     /// A text that says what was expected, or how the run was aborted. Numbers, keys and values in it are replaced with
     /// `#`.

@@ -1,9 +1,9 @@
 //! The history of a run: one ordered stream of events from the clients, the operator, the nodes and the fault
 //! injection.
 //!
-//! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. Requests and
-//! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
-//! checks. All that a checker can name of the node is in [`node`].
+//! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. This crate defines
+//! its own request and response types instead of using the node's, so that a checker does not depend on the code that
+//! it checks. The only types of the node that a checker can use are those that [`node`] re-exports.
 mod auth;
 mod concurrency;
 pub mod failure;
@@ -44,7 +44,7 @@ impl fmt::Display for Nanos {
     }
 }
 
-/// The number of the first client that watches.
+/// Watch clients are numbered starting from this value.
 pub const WATCH_CLIENTS_FROM: u64 = 100;
 
 /// The id of one call of one client. It is sent with the request as the request's trace id.
@@ -79,7 +79,7 @@ impl fmt::Debug for OpId {
     }
 }
 
-/// Marks the trace ids of the operator's calls. The remaining bits are the call's number.
+/// The bit that is set in the trace id of an operator's call. The remaining bits hold the call's number.
 pub const CHANGE_TRACE: u64 = 1 << 63;
 
 pub type Text = Arc<str>;
@@ -214,9 +214,9 @@ pub enum Body {
     /// The names of users or roles.
     Names(Vec<Text>),
     Permissions(Vec<Permission>),
-    /// The answer has nothing else that can be checked.
+    /// A successful response with no result to check.
     Done,
-    /// An answer that no correct member gives, for this reason.
+    /// A response that no correct member would send. The string says what is wrong with it.
     Malformed(String),
 }
 
@@ -235,7 +235,7 @@ pub struct OperationAnswer {
     pub body: Body,
 }
 
-/// The client's reason for giving up a call.
+/// The error that a client records when it stops waiting for the answer to a call.
 pub const NO_ANSWER: &str = "no answer in time";
 /// The prefix of the error that a call gets when its client stops waiting for a lock or an election.
 pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
@@ -314,8 +314,8 @@ pub enum Phase {
 pub enum Damage {
     /// Some bits are wrong, or cannot be read. The member must either stop, or still have everything that was durable.
     Rot,
-    /// The disk has lost writes, or has the content from another time or another member. The member is no longer held
-    /// to its earlier votes and acknowledgements.
+    /// The disk has lost writes, or its content was replaced with an older copy or with another member's data. The
+    /// checkers no longer expect the member to remember its earlier votes and acknowledgements.
     Replaced,
 }
 
@@ -346,8 +346,8 @@ pub enum Event {
         node: NodeNumber,
         event: NodeEvent,
     },
-    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm.
-    /// `request` is its id in the log.
+    /// A member proposes a write that no client has sent, such as a step of a lock or an election, a compaction, or an
+    /// alarm. `request` is the write's id in the log.
     OwnWrite {
         node: NodeNumber,
         request: u64,
@@ -395,7 +395,8 @@ pub enum Event {
         node: NodeNumber,
         kind: ExitKind,
     },
-    /// A node's process has created a separate cluster, or reopened it. It reports no events of that cluster.
+    /// A node's process has created or reopened a cluster that is separate from the cluster under test. Events of the
+    /// separate cluster are not recorded.
     OwnCluster {
         node: NodeNumber,
     },
@@ -404,8 +405,8 @@ pub enum Event {
         node: NodeNumber,
         damage: Damage,
     },
-    /// This node's data directory is no longer the one from its last run. The members in `known_to` met the node in
-    /// that run.
+    /// This node's data directory is no longer the one that its previous process used. `known_to` lists the members
+    /// that were in contact with the previous process.
     WrongDirectory {
         node: NodeNumber,
         known_to: Box<[u64]>,
@@ -441,16 +442,16 @@ pub enum Event {
         change: u64,
         outcome: Result<Vec<Peer>, OperatorError>,
     },
-    /// A fault begins or ends. `fault` describes it, with the same words at both events.
+    /// A fault begins or ends. `fault` describes the fault, and has the same text in the begin event and the end event.
     Fault {
         fault: Text,
         on: bool,
-        /// Whether the fault is a trial. A trial must not harm the cluster, so the checkers excuse no failure because
-        /// of it.
+        /// Whether the fault is a trial, that is, an experiment such as sending a malformed request. A trial must not
+        /// harm the cluster, so the checkers do not accept it as an excuse for a failure.
         is_harmless: bool,
     },
     /// These nodes are affected by no fault, can all talk to each other, and include a quorum. The list is empty if
-    /// there are no such nodes. It is recorded when a fault begins or ends.
+    /// there are no such nodes. This event is recorded when a fault begins or ends.
     Healthy {
         nodes: Arc<[NodeNumber]>,
         /// The nodes that are affected by no fault, but may be divided from others by a partition.
@@ -458,28 +459,30 @@ pub enum Event {
         /// Whether an operator is changing the cluster, so that there may be elections.
         is_changing: bool,
     },
-    /// The network has lost a segment. It is sent again and arrives at `until`, as do the segments behind it.
+    /// The network has lost a TCP segment. Its retransmission arrives at `until`, and later segments of the connection
+    /// wait until then.
     Delayed {
         from: Host,
         to: Host,
         until: Nanos,
     },
-    /// After a fault, a connection between two members carries nothing until `until`, unless one of them replaces it.
+    /// After a fault, a connection between two members carries nothing until `until`, unless one of the members
+    /// reconnects first.
     Silent {
         nodes: [NodeNumber; 2],
         until: Nanos,
     },
     Phase(Phase),
-    /// The result of a trial, an experiment beside the clients' calls. It is correct if `got` matches one of the
-    /// patterns in `expected`.
+    /// The result of a trial, which is an experiment that runs alongside the clients' calls. The result is correct if
+    /// `got` matches one of the patterns in `expected`.
     Trial {
         subject: Text,
         expected: Box<[Text]>,
         got: Text,
     },
-    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed
-    /// up to `commit`, and ended at `last`. `term` is the term of that last entry, or `None` if a snapshot has replaced
-    /// it.
+    /// A new cluster was started from a copy of this node's disk, and `backup` was downloaded from that cluster. The
+    /// copied log ended at index `last`, and was known to be committed up to index `commit`. `term` is the term of the
+    /// last entry, or `None` if a snapshot has replaced that entry.
     Copied {
         node: NodeNumber,
         commit: u64,
@@ -487,7 +490,7 @@ pub enum Event {
         term: Option<u64>,
         backup: Body,
     },
-    /// A note that a program beside the members records about itself.
+    /// A note that a program running alongside the members records about itself.
     Note {
         program: Text,
         text: Text,

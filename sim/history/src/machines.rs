@@ -1,8 +1,8 @@
 //! The machines and members that events refer to.
 use std::{fmt, sync::Arc};
 
-/// The number of a machine of the cluster, from 1. A machine keeps it through restarts, and when another member runs on
-/// it.
+/// The number of a machine in the cluster, starting at 1. A machine keeps its number across restarts, even if it then
+/// runs a different member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeNumber(pub usize);
 
@@ -37,7 +37,7 @@ pub struct Peer {
 /// The way in which a process ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ExitKind {
-    /// The process was asked to stop, as SIGTERM does.
+    /// The process was asked to stop, which is the equivalent of SIGTERM.
     Stopped,
     /// The process has exited so that a new process can start and repair the member's data.
     Repair,

@@ -69,7 +69,7 @@ pub struct RaftStatus {
 }
 
 impl Maintenance {
-    /// Whether a member answers alone, without the leader.
+    /// Whether a member can answer without contacting the leader.
     pub(super) fn is_serializable(self) -> bool {
         match self {
             Maintenance::Members { linearizable } => !linearizable,

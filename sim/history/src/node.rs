@@ -1,5 +1,5 @@
-//! What a node reports and is configured with. These are plain data, so a checker that uses them shares no logic with
-//! the node.
+//! Re-exports the node's event and configuration types. They are plain data, so a checker that uses them shares no
+//! logic with the node.
 pub use detcd_core::{
     event::{Members, NodeEvent, Role},
     limits::Limits,

@@ -37,25 +37,25 @@ pub enum ProgramEvent {
         peer: Text,
         why: Text,
     },
-    /// The program enters an exclusive section. This event and `Left` feed the check `exclusive`.
+    /// The program enters an exclusive section. The `exclusive` check uses this event and `Left`.
     Entered {
         check: Text,
     },
     Left {
         check: Text,
     },
-    /// The program writes with a fencing token, which feeds the check `fenced`. If many writes carry the same token,
-    /// only the first is recorded.
+    /// The program writes with a fencing token. The `fenced` check uses this event. If many writes carry the same
+    /// token, only the first is recorded.
     Wrote {
         check: Text,
         token: i64,
     },
-    /// The program applies something, which feeds the check `applied`.
+    /// The program reports that it has applied something. The `applied` check uses this event.
     Applied {
         check: Text,
         what: Text,
     },
-    /// The program has failed the run.
+    /// The program has caused the run to fail.
     Failed {
         why: Text,
     },

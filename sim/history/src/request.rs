@@ -175,7 +175,8 @@ pub enum Relation {
     Greater,
 }
 
-/// A field of a key, with the value to compare it with. A key that does not exist has 0 in each number and no value.
+/// A field of a key, with the value to compare it with. For a key that does not exist, all numeric fields are 0 and
+/// there is no value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Field {
@@ -209,15 +210,15 @@ impl Range {
         }
     }
 
-    /// Whether some keys of the range are left out because of their revisions.
+    /// Whether the request filters keys by their mod revision or create revision.
     pub fn has_bounds(&self) -> bool {
         (self.modified, self.created) != ([0; 2], [0; 2])
     }
 }
 
 impl Txn {
-    /// If the key's value is `expected`, puts `new`; otherwise reads the key. `None` expects that the key does not
-    /// exist.
+    /// If the key's value is `expected`, puts `new`; otherwise reads the key. If `expected` is `None`, the condition is
+    /// that the key does not exist.
     pub fn compare_and_set(key: &Text, expected: Option<Text>, new: Text) -> Txn {
         let keys = || Keys { start: key.clone(), end: None };
         let field = expected.map_or(Field::Version(0), Field::Value);
@@ -228,7 +229,8 @@ impl Txn {
         }
     }
 
-    /// The key, the expected value and the new one, if this is what [`Txn::compare_and_set`] makes.
+    /// If this transaction has the form that [`Txn::compare_and_set`] builds, returns the key, the expected value and
+    /// the new value.
     pub fn as_compare_and_set(&self) -> Option<(&Text, Option<&Text>, &Text)> {
         let ([compare], [Request::Put(Put { key, value: Some(new), .. })]) = (&self.compares[..], &self.success[..])
         else {
@@ -289,7 +291,7 @@ impl Request {
         }
     }
 
-    /// Whether the answer waits for what other clients do.
+    /// Whether the call may block until other clients act, as `Lock`, `Campaign` and `Observe` do.
     pub fn waits(&self) -> bool {
         self.entrant().is_some() || matches!(self, Request::Concurrency(Concurrency::Observe { .. }))
     }
@@ -309,7 +311,8 @@ impl Request {
         )
     }
 
-    /// Whether only the leader knows the answer, because it keeps the leases' timers.
+    /// Whether the request is about a lease's timer. Only the leader can answer such a request, because only the leader
+    /// keeps these timers.
     pub fn is_about_lease_time(&self) -> bool {
         matches!(self, Request::Renew(_) | Request::TimeToLive(_))
     }
@@ -325,7 +328,7 @@ impl Request {
         }
     }
 
-    /// Whether a member answers the request alone, without the leader.
+    /// Whether a member can answer the request without contacting the leader.
     pub fn is_serializable(&self) -> bool {
         match self {
             Request::Range(range) => range.serializable,

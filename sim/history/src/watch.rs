@@ -18,7 +18,7 @@ impl WatcherId {
     /// The most watchers that share one stream.
     pub const PER_STREAM: u64 = 4;
 
-    /// The number of the client that has the stream.
+    /// The number of the client that owns this watcher's stream.
     pub fn client(self) -> u64 {
         WATCH_CLIENTS_FROM + self.0 / WatcherId::PER_STREAM
     }
@@ -50,11 +50,12 @@ pub enum Watched {
     Created { revision: i64 },
     /// One response: all events of one or more revisions. `revision` is the one in the response's header.
     Events { revision: i64, events: Vec<WatchedEvent> },
-    /// A progress notification: the server has sent all events up to this revision. `is_answer` is set if the
-    /// notification is for the whole stream, as the answer to a progress request is, and not for a single watch.
+    /// A progress notification: the server has sent all events up to this revision. `is_answer` is true for the
+    /// response to a progress request, which applies to the whole stream. It is false for a periodic notification,
+    /// which applies to a single watch.
     Progress { revision: i64, is_answer: bool },
-    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied.
-    /// `compacted` is the compact revision if the server says that the watch's next revision was compacted, and
-    /// otherwise 0.
+    /// The watch has ended. `wanted` is true if the watcher itself ended the watch, either by cancelling it or by
+    /// giving up after access was denied. `compacted` is the compact revision if the server says that the watch's next
+    /// revision was compacted, and otherwise 0.
     Ended { reason: String, wanted: bool, compacted: i64 },
 }

@@ -1,8 +1,8 @@
 //! The names and addresses of members, and free ports on loopback.
 //!
-//! The ports are below the kernel's ephemeral range, so no outgoing connection can take a port between two clusters
-//! that use the same addresses. A process never reserves a port twice. Different processes begin their search at
-//! different ports, and skip ports that are in use.
+//! The ports are below the kernel's ephemeral range, so no outgoing connection can take a port after one cluster has
+//! stopped and before the next cluster reuses the same addresses. A process never reserves a port twice. Different
+//! processes begin their search at different ports, and skip ports that are in use.
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -81,7 +81,8 @@ pub fn free_port() -> SocketAddr {
 
 pub fn try_free_port() -> io::Result<SocketAddr> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Processes that start together have neighbouring pids. Their first ports must be far apart.
+    // Processes that start together have neighbouring pids. The multiplication makes them begin their searches at ports
+    // that are far apart.
     let start = (std::process::id().wrapping_mul(617) % u32::from(PORT_COUNT)) as u16;
     for _ in 0..PORT_COUNT {
         let offset = NEXT.fetch_add(1, Ordering::Relaxed);

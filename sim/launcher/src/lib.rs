@@ -1,4 +1,5 @@
-//! Starts members as real processes of any program that has etcd's flags. It uses no other crate of detcd.
+//! Starts cluster members as real processes, using any executable that accepts etcd's flags. This crate depends on no
+//! other crate of detcd.
 //!
 //! A member has an [`Address`], the [`Flags`] that follow from it, a [`Log`] and a [`Process`]. The caller decides when
 //! a member is ready.

@@ -22,7 +22,8 @@ impl Log {
         &self.path
     }
 
-    /// Prepares a start: the command gets no input, and appends its stdout and stderr to the file.
+    /// Sets up `command` so that it gets no input and appends its stdout and stderr to the log file. Call this before
+    /// each start of the member.
     pub fn capture(&mut self, command: &mut Command) -> io::Result<()> {
         let file = File::options().create(true).append(true).open(&self.path)?;
         self.start = file.metadata()?.len() as usize;

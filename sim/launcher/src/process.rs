@@ -25,8 +25,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command` without the variables `ETCD_*` and `ETCDCTL_*` of this process. The kernel kills it when this
-    /// process ends.
+    /// Starts `command` without passing on this process's `ETCD_*` and `ETCDCTL_*` environment variables. The kernel
+    /// kills the child when this process ends.
     pub fn spawn(mut command: Command) -> io::Result<Process> {
         let given: Vec<_> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
         for (name, _) in env::vars_os() {
@@ -48,8 +48,8 @@ impl Process {
         Ok(Process { child: answer.recv().expect("the spawner answers")?, leads_group: false, status: None })
     }
 
-    /// Like `spawn`, but in a process group of its own. Signals go to the whole group, so they reach a member that a
-    /// script has started.
+    /// Like `spawn`, but puts the child in a new process group. Signals go to the whole group, so they reach the member
+    /// even if `command` is a wrapper script.
     pub fn spawn_group(mut command: Command) -> io::Result<Process> {
         command.process_group(0);
         let mut process = Process::spawn(command)?;

@@ -38,7 +38,7 @@ pub struct Excerpt<'a> {
 impl<'a> Excerpt<'a> {
     pub fn expected(&self, expected: impl Into<String>) -> ParseError {
         let text = self.text.trim();
-        // A control character could change what the terminal shows.
+        // Control characters are replaced, because they could change what the terminal shows.
         let printable = |char: char| match foreign_byte(char) {
             Some(_) => char::REPLACEMENT_CHARACTER,
             None if char.is_control() => ' ',

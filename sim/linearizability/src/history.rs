@@ -171,7 +171,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// If any store would pass with this history, says why.
+    /// If the history says so little that even a broken store would pass, returns an explanation for the user.
     pub fn nothing_to_decide(&self) -> Option<&'static str> {
         if self.operations == 0 {
             Some("the history has no operation of a client; check that it was recorded")

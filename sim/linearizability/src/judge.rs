@@ -13,7 +13,7 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// The first value of every key or register, as the file writes it.
+    /// The initial value of every key or register, in the notation of the history file.
     pub initial: Option<&'a str>,
     /// The search budget. By default it grows with the history.
     pub budget: Option<Budget>,

@@ -1,9 +1,9 @@
 //! A linearizability checker for histories of registers, key-value stores and locks, including those of Jepsen, of
 //! Porcupine and of etcd's robustness tests.
 //!
-//! A history is linearizable if there is one order of its operations, a linearization, in which a store that executes
-//! one operation at a time gives the same answers, and in which no operation comes before one that had returned before
-//! it was called.
+//! A history is linearizable if its operations can be put into an order, called a linearization, that meets two
+//! conditions. First, a store that executes the operations one at a time in this order gives the recorded answers.
+//! Second, if A returned before B was called, A comes before B.
 //!
 //! The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993), a depth-first search for
 //! a linearization, with two refinements:
@@ -15,7 +15,7 @@
 //! The search is exponential in the number of concurrent operations, so it has a budget. The length of a history costs
 //! little. Operations without an answer are the hard part, and `search` has further methods for them.
 //!
-//! - `operation.rs` defines operations and models, and `models` has those of the files that are read.
+//! - `operation.rs` defines operations and models, and `models` has the models for the supported file formats.
 //! - `search` is the search, and `verdict.rs` its result.
 //! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines
 //!   or times order it, and `judge.rs` gives it a verdict with counts.

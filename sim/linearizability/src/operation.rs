@@ -22,8 +22,8 @@ pub trait Model {
         None
     }
 
-    /// Returns the kind of effect that `op` has, in every state in which its answer is right. The search uses this to
-    /// skip orders that cannot matter.
+    /// Returns how `op` changes the state. The result must hold for every state in which the answer of `op` is right.
+    /// The search uses it to skip orders that cannot matter.
     fn effect(&self, _op: &Self::Op) -> Effect {
         Effect::Other
     }
@@ -34,7 +34,7 @@ pub trait Model {
         false
     }
 
-    /// Finds the first operation of a partition that returns an answer which is wrong in every order.
+    /// Finds the first operation of a partition whose answer no order of the operations can explain.
     fn impossible(&self, _operations: &[&Operation<Self::Op>]) -> Option<Impossible> {
         None
     }
@@ -83,7 +83,7 @@ pub struct Impossible {
 /// Invariant: `called_at <= returned_at`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<O> {
-    /// The client, which only reports show. The search uses only the positions.
+    /// The client that made the call. It is used only in reports, and does not affect the search.
     pub client: u64,
     pub op: O,
     pub called_at: u64,

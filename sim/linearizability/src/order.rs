@@ -1,8 +1,9 @@
-//! Decides whether the lines of a history or its times tell what came first.
+//! Decides whether the events of a history are ordered by their line numbers or by their timestamps.
 //!
-//! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a
-//! client takes the time before it writes its line, the lines are right. Only repeated call ids can tell the two cases
-//! apart.
+//! Timestamps usually go backwards in a file for one of two reasons. If several logs were concatenated, the timestamps
+//! give the right order. If clocks differ, or a client reads the clock some time before it writes its line, the line
+//! numbers give the right order. The only way to tell the two cases apart is that concatenated logs may repeat call
+//! ids.
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::{History, Order, Stamp},

@@ -5,7 +5,7 @@ use std::fmt;
 pub enum Verdict {
     Linearizable,
     Violation(Violation),
-    /// The search exceeded its budget, or a file has nothing to decide.
+    /// The search exceeded its budget, or the history has no answer that could be wrong.
     Undecided {
         why: String,
     },
@@ -21,7 +21,7 @@ impl Verdict {
     }
 }
 
-/// Shows that a history has no linearization.
+/// The evidence that a history has no linearization.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The partition with the violation, such as a key, if partitions were searched by themselves.
@@ -39,7 +39,7 @@ pub struct Violation {
     pub order: Vec<String>,
 }
 
-/// An operation whose answer fits nowhere.
+/// An operation whose answer was wrong in every state in which the search tried it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
     /// The client, the operation, its answer, and the positions of its call and return.

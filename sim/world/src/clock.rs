@@ -65,14 +65,14 @@ pub fn happens(ppm: u32, rng: &mut impl Rng) -> bool {
     (u128::from(rng.next_u64()) * MILLION as u128) >> 64 < u128::from(ppm)
 }
 
-/// The drift of a machine's own clock, in microseconds a second.
+/// Picks a random drift for a machine's clock, between `-max` and `max` microseconds per second.
 pub fn drift(seed: Seed, max: u32) -> i32 {
     let draw = seed.child("drift", 0).rng().next_u64();
     let max = i64::from(max);
     (draw as i64).rem_euclid(2 * max + 1).saturating_sub(max) as i32
 }
 
-/// The clocks of one machine. Processes that run on it one after the other share them.
+/// The clocks of one machine. They keep running across restarts of the machine's process.
 #[derive(Clone)]
 pub struct SimClock {
     time: SimTime,
@@ -147,7 +147,7 @@ impl SimClock {
         state.waits_for_jump.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Wakes a task when wall time next jumps. Only the task of the latest call is woken.
+    /// Wakes a task when wall time next jumps. Each call replaces the waker from the previous call.
     pub fn wake_at_jump(&self, task: &Waker) {
         self.state.lock().waits_for_jump = Some(task.clone());
     }
@@ -210,7 +210,7 @@ impl Clock for SimClock {
         Duration::from_nanos(wall.clamp(0, i128::from(u64::MAX)) as u64)
     }
 
-    /// A change of drift during the sleep does not change when it ends.
+    /// If the drift changes during the sleep, the sleep still ends at the time that was computed at its start.
     fn sleep(&self, time: Duration) -> Sleep {
         let span = self.state.lock().true_time(time.max(SLEEP_MIN));
         Box::pin(self.time.sleep_until(self.time.now().saturating_add(span)))

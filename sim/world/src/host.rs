@@ -48,8 +48,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The host of a new process. `incarnation` counts the processes of this machine. From now on everything that an
-    /// earlier process still holds returns errors.
+    /// The host of a new process. `incarnation` counts the processes of this machine. From now on, the disk and network
+    /// handles of earlier processes return errors.
     pub fn host(&self, incarnation: u64, config: &Config) -> Host {
         self.disk.evict(&mut self.seed.child("evicted", incarnation).rng());
         Host {

@@ -1,5 +1,5 @@
-//! Machines on a network of their own, beside the cluster. No checker sees what their processes do, so they may start
-//! from any data: a copy of a member's disk, or directories that etcd wrote.
+//! Machines on a separate network, outside the cluster under test. No checker observes their processes, so these may
+//! start from any data, such as a copy of a member's disk or a directory that etcd wrote.
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_history::NodeNumber;
@@ -29,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(1);
 pub struct IsolatedNet {
     net: SimNet,
     seed: Seed,
-    /// The network of the only client.
+    /// The network handle of the only client on the isolated network.
     pub client: Arc<dyn Net>,
 }
 

@@ -1,8 +1,8 @@
-//! Random streams that are derived from one seed by name, so that taking one more random number in one place changes no
-//! other place.
+//! Independent random streams, each derived by name from one seed. Drawing an extra number from one stream does not
+//! affect any other stream.
 //!
 //! Code that needs random numbers gets a [`Seed`] of its own, named after what it decides. It never shares a generator.
-//! Therefore a run that is shrunk by one fault stays the same run otherwise.
+//! So when the shrinker removes one fault from a run, the other random choices stay the same.
 pub use rand_chacha::ChaCha8Rng;
 pub use rand_chacha::rand_core::{Rng, SeedableRng, TryRng};
 

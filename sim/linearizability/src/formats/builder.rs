@@ -26,9 +26,9 @@ pub struct Place<'a> {
     pub time: Option<Time>,
 }
 
-/// Builds a history by matching calls and returns by an id. The id belongs either to a call, or to a process, which has
-/// one open call at a time. After a call with an unknown outcome, the next call with the same process id counts as that
-/// of a new process.
+/// Builds a history by matching each return to the call with the same id. An id identifies either a single call or a
+/// process, and a process has at most one open call at a time. If a process id is used again after a call with an
+/// unknown outcome, it is treated as a new process.
 pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
@@ -101,14 +101,14 @@ impl<O> HistoryBuilder<O> {
         Ok(())
     }
 
-    /// Leaves the open call with this id without an end.
+    /// Stops tracking the open call with this id. The call stays in the history, but never gets a return.
     pub fn abandon(&mut self, id: &str) {
         self.open.remove(id);
     }
 
     fn client(&mut self, name: &str) -> usize {
         *self.clients.entry(name.to_owned()).or_insert_with(|| {
-            // A control character could change what the terminal shows.
+            // Control characters are replaced, because they could change what the terminal shows.
             self.history.clients.push(name.replace(char::is_control, " "));
             self.history.clients.len() - 1
         })

@@ -1,7 +1,7 @@
 //! Reads EDN, the notation of Clojure's data, in which Jepsen writes histories.
 //!
-//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those
-//! that it needs. So unknown fields cost little, even large ones.
+//! A form (one EDN value) is not parsed into a tree, but kept as an [`Excerpt`] of the text. [`Forms`] finds where each
+//! form ends, and the caller parses only the forms that it needs. So unknown fields cost little, even large ones.
 //!
 //! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at
 //! once.
@@ -54,7 +54,7 @@ enum Token {
     Tag,
     /// The mark `#_`, which discards the next form.
     Discard,
-    /// A number, text, keyword or symbol.
+    /// A number, string, keyword or symbol.
     Atom,
     OpenText,
 }
@@ -79,7 +79,7 @@ fn token(text: &str) -> (Token, usize) {
     }
 }
 
-/// Returns the length of the blanks and comments at the beginning. A comma is a blank.
+/// Returns the length of the leading whitespace and comments. In EDN, a comma counts as whitespace.
 fn blank_len(text: &str) -> usize {
     let is_blank = |char: char| char == ',' || char.is_whitespace();
     let mut rest = text.trim_start_matches(is_blank);
@@ -204,14 +204,14 @@ pub fn name(keyword: &str) -> Option<&str> {
     Some(name.rsplit_once('/').map_or(name, |(_, name)| name))
 }
 
-/// Returns the characters that a text such as `"a\n"` stands for.
+/// Decodes a string literal such as `"a\n"`, resolving its escape sequences.
 pub fn text(form: Excerpt) -> Result<String, ParseError> {
     let quoted = form.text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
     let quoted = quoted.ok_or_else(|| form.expected("a text in quotation marks"))?;
     if !quoted.contains('\\') {
         return Ok(quoted.to_owned());
     }
-    // An escape can be half of a character, as Java's texts are UTF-16.
+    // Java's strings are UTF-16, so an escape sequence can be one half of a surrogate pair.
     let (mut units, mut rest) = (Vec::new(), quoted);
     while let Some((plain, escape)) = rest.split_once('\\') {
         units.extend(plain.encode_utf16());

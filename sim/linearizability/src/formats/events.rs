@@ -7,18 +7,19 @@
 //! {:process 3, :type :invoke, :f :cas, :value [1 2], :index 7, :time 1209}
 //! ```
 //!
-//! The same records may be objects of JSON, as elle-cli takes them.
+//! The records may also be JSON objects, which is the form that elle-cli accepts.
 //!
 //! `history.txt` has a line for each event, with the process, the phase, the function, the value and perhaps an error.
-//! In `jepsen.log`, the time and the logger come before them, and other lines are between them:
+//! In `jepsen.log`, each such line begins with the time and the logger's name, and is mixed in with unrelated log
+//! lines:
 //!
 //! ```text
 //! 3  :invoke  :cas  [1 2]
 //! INFO  jepsen.util - 3  :invoke  :cas  [1 2]
 //! ```
 //!
-//! A process is a number, a text or a keyword. `:nemesis` is not a client, and neither is another keyword unless it
-//! calls a function of a store. Their events are left out.
+//! A process is identified by a number, a string or a keyword. Events of processes that are not clients are left out.
+//! `:nemesis` is never a client. Any other keyword counts as a client only if it calls one of a store's functions.
 use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
@@ -38,7 +39,8 @@ pub enum Phase {
     Ok,
     /// The operation had no effect.
     Fail,
-    /// The operation may or may not have had an effect. An event of a process without an open call is only a remark.
+    /// The operation may or may not have had an effect. If the process has no open call, the event is purely
+    /// informational.
     Info,
 }
 
@@ -136,7 +138,8 @@ impl<'a> Records<'a> {
     }
 }
 
-/// Reads a record. Returns its event, if its process is a client, and its index.
+/// Parses a record, and returns its event and its `:index`. The event is `None` if the record's process is not a
+/// client.
 fn of_record<'a>(record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(Option<Event<'a>>, Option<i128>), ParseError> {
     let fields = edn::fields(edn).ok_or_else(|| record.expected("`{:process 0, :type :invoke, :f :read}`"))??;
     let field = |name: &str| {
@@ -200,7 +203,7 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     let mut in_error = false;
     for line in text.lines() {
         let Some(start) = event_start(line.text) else {
-            // Skip the other lines of a log, and the further lines of an error text that began in an event's line.
+            // Skip log lines that are not events, and the continuation lines of a multi-line error message.
             if (is_log || in_error) && !is_damaged_event(line.text) {
                 continue;
             }
@@ -213,7 +216,8 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     Ok(events)
 }
 
-/// Returns whether a line that is not an event begins like one. Skipping such a line would change the history.
+/// Returns whether a line that could not be parsed as an event still begins like an event. Skipping such a line would
+/// change the history.
 fn is_damaged_event(line: &str) -> bool {
     let mut words = line.split_whitespace();
     words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))

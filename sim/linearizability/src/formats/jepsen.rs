@@ -39,8 +39,8 @@ impl Pairs {
         match (call("read"), call("cas")) {
             (Some(read), _) => Pairs::around(read.value, |form| edn::pair(form).is_none()),
             (None, Some(cas)) => Pairs::around(cas.value, is_cas),
-            // The history has only writes, and any order explains writes that no client has read. So the pairs need to
-            // be detected only if the answers add a version.
+            // The history has only writes. Without reads, every order of the writes is valid, so detecting the pairs
+            // matters only if the answers include versions.
             (None, None) => {
                 let value = call("write").and_then(|write| write.value);
                 let lacks_version =

@@ -1,4 +1,4 @@
-//! Finds the objects in a text of JSON, however they are laid out in lines, and tells which format they belong to.
+//! Finds the objects in JSON text, regardless of line breaks, and detects which history format they belong to.
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Deserializer, Map, Value};
 
@@ -21,7 +21,8 @@ const OTHERS: [(&[&str], &str); 4] = [
     (&["valid?"], "the history of the run; the results of Jepsen's checkers are not read"),
 ];
 
-/// Returns the format of the first object; `None` if the text does not begin with one, perhaps in an array.
+/// Detects the format from the first JSON object. Returns `None` unless the text begins with an object or with an array
+/// of objects.
 pub fn kind(text: Excerpt) -> Result<Option<Kind>, ParseError> {
     let start = text.text.trim_start().trim_start_matches('[').trim_start();
     if !start.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"')) {
@@ -66,7 +67,8 @@ fn first<T: DeserializeOwned>(text: Excerpt) -> Result<(Excerpt, T), ParseError>
     }
 }
 
-/// Reads each object of a text, with its place. The objects follow each other, or are in arrays.
+/// Parses each object in the text, and passes it to the callback together with its excerpt. The objects may be
+/// concatenated, or wrapped in arrays.
 pub fn for_each<'a, T: DeserializeOwned>(
     mut text: Excerpt<'a>,
     mut read: impl FnMut(Excerpt<'a>, T) -> Result<(), ParseError>,
@@ -92,8 +94,8 @@ pub fn for_each<'a, T: DeserializeOwned>(
     }
 }
 
-/// Returns each of Jepsen's records in a text of JSON, and the same record in EDN. The names of its fields become
-/// keywords, and so do the values of `type` and `f`. All else stays as it is written, so that no number is rounded.
+/// Returns each Jepsen record in the JSON text together with its translation to EDN. Field names become keywords, and
+/// so do the values of `type` and `f`. Everything else is copied as written, so that no number is rounded.
 pub fn records_as_edn(text: Excerpt) -> Result<Vec<(Excerpt, String)>, ParseError> {
     let mut records = Vec::new();
     for_each(text, |record, _: IgnoredAny| {

@@ -38,7 +38,7 @@ use crate::{
     time::Time,
 };
 
-/// All fields that have a meaning.
+/// The names of the fields that this format defines.
 const NAMES: [&str; 10] = ["client", "call", "op", "key", "value", "from", "to", "return", "outcome", "swapped"];
 
 /// The possible names of an event's time field, in upper or lower case.

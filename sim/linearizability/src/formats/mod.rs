@@ -72,7 +72,7 @@ fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Fo
             }
             Ok((Format::Jepsen, judge(text, &Locks, &locks::history(events)?, |op| op.has_answer, options)?))
         }
-        // A table that became JSON has null in the columns that it does not use.
+        // A table that was converted to JSON has null in its unused columns, so a nil key counts as no key.
         Some(Event { key: Some(key), .. }) if key.text != "nil" => {
             let initial = Some(options.initial.unwrap_or_default());
             Ok((Format::Porcupine, check_keys(text, &porcupine::history(events)?, initial, options)?))

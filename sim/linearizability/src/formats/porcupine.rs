@@ -1,4 +1,4 @@
-//! Histories of Porcupine: keys that start as empty texts.
+//! Reads Porcupine's key-value histories, in which the initial value of every key is the empty string.
 //!
 //! ```text
 //! {:process 0, :type :invoke, :f :append, :key "7", :value "x 0 0 y"}

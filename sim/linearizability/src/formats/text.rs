@@ -1,8 +1,7 @@
-//! The text of a file, however it is encoded: UTF-8, UTF-16 with a byte order mark, and either of them compressed with
-//! gzip.
+//! Decodes a file into text. The file may be UTF-8, or UTF-16 with a byte order mark, and may be compressed with gzip.
 //!
-//! The log of a Java program has its errors in the encoding of the system. So bytes that are no UTF-8 are kept, and a
-//! format refuses them only in the parts that it reads.
+//! A Java program logs its error messages in the system's encoding. Bytes that are not valid UTF-8 are therefore kept,
+//! and a parser rejects them only if they occur in a part of the file that it uses.
 use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
@@ -22,7 +21,7 @@ const OTHERS: [(&[u8], &str); 7] = [
     (b"\x28\xb5\x2f\xfd", "a text instead of a file of zstd: unpack it first, for example with `zstdcat`"),
 ];
 
-/// The largest size of a history, even after unpacking.
+/// The maximum size of a history, in bytes. The limit also applies after decompression.
 const BYTES_MAX: u64 = 2 << 30;
 
 /// Reads a history's bytes, up to the size limit.

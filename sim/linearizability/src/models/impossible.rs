@@ -10,7 +10,7 @@ use crate::operation::{Impossible, Operation};
 
 /// Describes how an operation reads and writes the value of its key. A value of `None` is nil.
 pub struct Access<'a> {
-    /// The value that the key had, if the answer tells it.
+    /// The value that the key had, if the answer reveals it.
     read: Answer<Option<&'a str>>,
     write: Option<Write<'a>>,
     /// Whether the write has certainly happened if the operation returned.

@@ -133,8 +133,9 @@ impl Model for Kv {
     }
 }
 
-/// [`Kv`], specialised for one history. If no operation of that history can tell the results of some appends apart,
-/// they count as one state. Otherwise each order of the appends would be a state of its own.
+/// [`Kv`], specialised for one history. Values that result from appends count as a single state if no operation in the
+/// history can tell them apart. Without this merging, the search would have a separate state for each order of the
+/// appends.
 pub struct KvAsRead<'a> {
     kv: Kv,
     /// For each key, the values that gets have returned and that compare-and-sets expect.

@@ -8,7 +8,7 @@ use crate::operation::Model;
 pub struct LockOp {
     /// `None` if there is only one lock.
     pub key: Option<Arc<str>>,
-    /// Whether it acquires the lock, or releases it.
+    /// True for an acquire, and false for a release.
     pub acquires: bool,
     pub has_answer: bool,
 }

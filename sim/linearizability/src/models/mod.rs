@@ -1,6 +1,6 @@
 //! The sequential models: registers, a key-value store, locks, and etcd.
 //!
-//! In all but the last, each key is a partition of its own, so a state is that of one key.
+//! In all models except etcd's, each key is a separate partition, so a model state describes a single key.
 pub mod etcd;
 mod impossible;
 mod kv;

@@ -3,11 +3,12 @@
 //! A pass goes through the returns in time order, and keeps all configurations that explain the history so far. An
 //! operation is linearized only when that is needed to get past a return (Lowe's just-in-time linearization).
 //!
-//! Configurations would be far too many if each set of used pending operations made another one. So a pass counts only
-//! the *scarce* classes of pending operations, and may use any other one as often as it likes, once it is called. Such
-//! a use beyond the operations that exist is an *overdraft*. This allows more orders than the history does, and so:
+//! There would be far too many configurations if each set of linearized pending operations counted as a separate one.
+//! So equal pending operations form a class, and a pass limits the use of only some classes, the *scarce* ones. It may
+//! use an operation of any other class any number of times after the operation's call. Using a class more often than it
+//! has operations is an *overdraft*. A pass thus allows more orders than the history does, and so:
 //! - If no configuration gets past a return, the history is not linearizable.
-//! - If one gets to the end without an overdraft, its order is a linearization.
+//! - If a configuration gets to the end without an overdraft, its order is a linearization.
 //! - Otherwise a class with an overdraft becomes scarce, and the next pass begins. At first no class is scarce.
 //!
 //! This is counterexample-guided abstraction refinement (Clarke et al., 2000).
@@ -60,7 +61,7 @@ struct Search<'a, M: Model> {
     scarce: BitSet,
     /// The operation in each slot.
     open: Vec<Option<usize>>,
-    /// The orders of all configurations, as linked lists that share their beginnings. Each element is an operation and
+    /// The orders of all configurations, as linked lists that share common prefixes. Each element is an operation and
     /// the index of the element before it.
     trail: Vec<(OpRef, Option<usize>)>,
     /// The position of the furthest return that a pass has reached.

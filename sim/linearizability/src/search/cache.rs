@@ -24,8 +24,8 @@ impl<S> Default for Cache<S> {
 }
 
 impl<S: Clone + Eq + Hash> Cache<S> {
-    /// Adds a configuration. Returns false if the search need not try it, because the cache has the same one or one
-    /// that differs only by fewer pending operations.
+    /// Adds a configuration. Returns false if the search need not try it, because the cache has an otherwise equal
+    /// configuration that has linearized the same pending operations, or a subset of them.
     pub fn insert(&mut self, linearized: &BitSet, pending: &BitSet, state: &S, meter: &mut Meter) -> bool {
         let known = self.pending_sets.entry((linearized.compact(), state.clone())).or_default();
         meter.add_configurations(1 + usize::from(!known.is_empty()));
@@ -74,8 +74,8 @@ impl BitSet {
         }
     }
 
-    /// Returns a compressed copy of the set. It is small because nearly all early operations are linearized and nearly
-    /// all late ones are not.
+    /// Returns a compressed copy of the set. The copy is small because the set is mostly a run of ones (early
+    /// operations, already linearized) followed by a run of zeros (late operations).
     fn compact(&self) -> CompactSet {
         let rest = &self.words[self.full_words..self.used_words];
         if rest.len() <= DENSE_WORDS_MAX {
@@ -100,7 +100,8 @@ impl BitSet {
     }
 }
 
-/// A set that has all numbers of its first `full_words` words, then the numbers in `rest`, and no others.
+/// A compressed bit set. Its first `full_words` words are all ones, the next words are stored in `rest`, and all later
+/// words are zero.
 ///
 /// A second encoding is used if more than [`DENSE_WORDS_MAX`] words follow the full ones, and is marked by inverting
 /// the bits of `full_words`. In it, `rest` has the index and the content of each following word that is not full, and

@@ -24,8 +24,8 @@ pub fn search<M: Model>(model: &M, part: &Part<M::Op>, meter: Meter) -> Outcome 
     Search::new(model, part, meter).run()
 }
 
-/// A depth-first search. `linearized` and `current` are the current configuration. `steps` led to it from the initial
-/// one.
+/// A depth-first search. `linearized` and `current` are the current configuration. `steps` is the path from the initial
+/// configuration to the current one.
 struct Search<'a, M: Model> {
     model: &'a M,
     part: &'a Part<'a, M::Op>,
@@ -72,8 +72,8 @@ enum Cursor {
     Done,
 }
 
-/// A configuration in which no operation that returned can come next, so the search must try pending operations. It
-/// tries small sets of them first, and a larger set only after the smaller ones have failed.
+/// A configuration in which no operation that returned can come next, so the search must try pending operations. The
+/// search tries small sets of pending operations first, and a larger set only after the smaller ones have failed.
 struct DeadEnd<S> {
     /// The return event that the search could not get past. Operations that were called after it cannot help.
     until: Event,

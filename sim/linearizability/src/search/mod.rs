@@ -1,16 +1,19 @@
 //! The search for a linearization.
 //!
-//! A pending operation has no return. It may take effect at any time after its call, or never. So each one stays a
-//! choice until the end of the history, and that makes histories with many timeouts hard. Three methods share the work:
-//! - `depth_first.rs` soon finds a linearization of most correct histories. To refute one it must try everything.
+//! A pending operation has no return. It may take effect at any time after its call, or never. So the search has to
+//! consider it at every step until the end of the history, and that makes histories with many timeouts hard. Three
+//! methods share the work:
+//! - `depth_first.rs` quickly finds a linearization of most correct histories. To prove that there is none, it must try
+//!   every order.
 //! - The model finds answers that are impossible in any order.
 //! - `breadth_first.rs` is for histories with pending operations that the other two methods leave undecided. It keeps
 //!   count of only those pending operations that it could run out of.
 //!
 //! Invariants:
 //! - The verdict depends only on the arguments: there is no clock, no random hash and no thread.
-//! - A linearization is checked against the definition before it is believed.
-//! - A violation names a return that no linearization explains. It says whether this is known to be the first one.
+//! - A linearization is checked against the definition before it is accepted.
+//! - A violation names a return that no linearization explains. It also says whether this return is known to be the
+//!   earliest such return.
 mod breadth_first;
 mod cache;
 mod depth_first;
@@ -38,8 +41,9 @@ const FIRST_ROUND_DIVISOR: u64 = 16;
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// Returns the default budget for a history of this many operations. Even if ten clients use one register all the
-    /// time, a correct history needs less. A short history takes a few seconds and a few hundred megabytes at most.
+    /// Returns the default budget for a history of this many operations. A correct history stays within this budget
+    /// even if ten clients use one register all the time. For a short history, the search takes a few seconds and a few
+    /// hundred megabytes at most.
     pub fn of(operations: usize) -> Self {
         Budget(1_000_000 + 20 * operations as u64)
     }

@@ -1,4 +1,5 @@
-//! The operations that one search orders, and how its result is checked and explained.
+//! One partition of a history, which is the input of a search. This module also verifies a linearization that the
+//! search has found, and builds the report of a violation.
 use std::{collections::BTreeMap, fmt::Display};
 
 use super::cache::BitSet;

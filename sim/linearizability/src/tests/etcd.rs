@@ -1,4 +1,5 @@
-//! Reports of etcd's robustness tests, from a small store that speaks their JSON and shares no code with the model.
+//! Tests with reports in the format of etcd's robustness tests. The reports come from a small reference store that
+//! shares no code with the model.
 use serde_json::{Value as Json, json};
 
 use super::{

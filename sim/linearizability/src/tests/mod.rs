@@ -51,7 +51,7 @@ fn name(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// A budget that is a fiftieth of the default. Correct and recorded histories need less.
+/// A budget that is a fiftieth of the default. It is enough for the correct histories and the recorded ones.
 const SMALL: Budget = Budget(20_000);
 
 #[test]

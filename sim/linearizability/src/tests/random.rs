@@ -1,5 +1,5 @@
-//! Seeded random histories. Short ones check each method of the search against trying all orders. Long ones with many
-//! timeouts must be decided within the default budget.
+//! Seeded random histories. On short histories, each search method is compared with a brute-force search. Long
+//! histories with many timeouts must be decided within the default budget.
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{Rng, SeedableRng},
@@ -56,8 +56,8 @@ pub fn with_op<O>(call: &Operation<()>, op: O) -> Operation<O> {
     Operation { client: call.client, op, called_at: call.called_at, returned_at: call.returned_at, guess: 0 }
 }
 
-/// Returns whether the history has a linearization, found by trying all orders. An order is skipped only if its
-/// beginning has the same set of operations and the same state as one that was already tried.
+/// Returns whether the history has a linearization, found by trying all orders. A prefix is skipped only if an earlier
+/// prefix had the same set of operations and led to the same state.
 pub fn has_order<S: Clone + PartialEq, O>(
     history: &[Operation<O>],
     initial: S,
@@ -281,7 +281,7 @@ fn appends_that_timed_out_need_not_be_tried_in_all_orders() {
     assert_eq!(verdict(&(seen + &get("<9><30>"))), "violation");
 }
 
-/// Each configuration has a copy of the value, so a budget that only counted them would not bound the memory.
+/// Each configuration has a copy of the value, so a budget that only counted configurations would not bound the memory.
 #[test]
 fn large_values_use_up_the_budget_sooner() {
     let verdict = |bytes: usize| {

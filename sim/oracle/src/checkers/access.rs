@@ -3,10 +3,11 @@
 //! How it checks: the model decides whether each call is permitted, in each state that its member had during the call.
 //! - A write's log entry names the user whose token the write carried. The replay of the log decides whether it is
 //!   permitted at that index, and `strict_serializability` compares the answer.
-//! - A read of keys must be permitted in a state with the revision of its answer. A list of a lease's keys must be
-//!   permitted in a state in which the lease has these keys. Any other answer must be permitted in some state.
-//! - A denial must be justified in some state. A member need not know a simple token after a restart or a snapshot. As
-//!   in etcd, it also rejects a token as invalid if it times out waiting for the log entry of the login.
+//! - A read of keys must be permitted in a state whose revision equals the revision in the answer. A list of a lease's
+//!   keys must be permitted in a state in which the lease has these keys. Any other answer must be permitted in some
+//!   state.
+//! - A denial must be justified in some state. A member may forget a simple token when it restarts or installs a
+//!   snapshot. As in etcd, it also rejects a token as invalid if it times out waiting for the log entry of the login.
 //! - For a linearizable request, a state counts only if it includes everything that any member had applied before the
 //!   call.
 //! - A watch is authorized like a serializable read, when it is created. The `watch` checker verifies that its events
@@ -291,8 +292,9 @@ impl Access {
         Ok(NOTHING)
     }
 
-    /// Takes a watch that was permitted at log index `index`. If the watch's user had lost that permission by the time
-    /// the member started, returns the last revision before the loss.
+    /// Returns the last revision that a watch may see if it was authorized by outdated roles. `index` is the log index
+    /// at which the watch was permitted. If the user lost the permission between that index and the member's start, the
+    /// result is the last revision before the loss. Otherwise it is `None`.
     fn last_visible(&self, call: &Call, index: usize) -> Option<i64> {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);

@@ -5,8 +5,8 @@
 //! - The answer to a request that neither writes nor waits must match the model at one of the indexes that the member
 //!   had applied during the call. A refusal must match the model in the same way. If the request is linearizable, the
 //!   index must be at least the highest that any member had applied before the call.
-//! - The leader answers requests for a lease's remaining TTL. A deposed leader may do so for [`DEPOSED_ELECTIONS`]
-//!   election timeouts.
+//! - The leader answers requests for a lease's remaining TTL. A deposed leader may keep answering them for
+//!   [`DEPOSED_ELECTIONS`] election timeouts.
 //! - A process that has formed a separate cluster answers only requests about itself, with the revision of an empty
 //!   store.
 //!
@@ -152,8 +152,8 @@ impl Answers {
         if !self.moments(past).any(|(state, _)| is_at(state)) {
             return Err("a revision that the member had during the call".into());
         }
-        // A member reads its store and its Raft status one after the other, so the Raft status in the answer may come
-        // from another moment of the call than the rest.
+        // A member does not read its store and its Raft status atomically, so the two parts of the answer may come from
+        // different moments during the call.
         let raft = match &answer.body {
             Body::Status { raft, .. } => past.iter().map(|member| member.raft).find(|own| own == raft),
             _ => None,

@@ -3,16 +3,16 @@
 //! How it checks: fault injection says which members are healthy, and they always include a quorum. All times are in
 //! election timeouts.
 //! - Within [`ELECTED`], a majority of the voters agrees on a leader.
-//! - A leader that has led for [`SETTLED`], while it and a quorum were healthy, stays leader, unless it is asked to
-//!   transfer its leadership, its disk stalls, a member comes back with a later term, or lost packets cut it off from
-//!   the quorum for an election timeout.
+//! - A leader stays leader once it has led for [`SETTLED`] while it and a quorum were healthy. It may lose the
+//!   leadership only if it is asked to transfer its leadership, its disk stalls, a member comes back with a later term,
+//!   or lost packets cut it off from the quorum for an election timeout.
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
 //! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
-//!   had committed. No further write may be needed for it.
-//! - Within [`ENDED`] after a healthy member was removed, its process ends. It may need the peers' read timeout on top:
-//!   after a fault or the end of any process, its streams to its peers may be dead, and it may learn of its removal
-//!   only through the new ones that it opens after that timeout. A member that has applied nothing is not checked,
-//!   because it may still be asking its peers for the cluster's members.
+//!   had committed. Both must happen even if no further write arrives.
+//! - Within [`ENDED`] after a healthy member was removed, its process ends. After a fault or the exit of any process,
+//!   the peer read timeout is added to this limit. The member's peer streams may then be dead, so it may learn of its
+//!   removal only after they time out and it reconnects. A member that has applied nothing is not checked, because it
+//!   may still be asking its peers for the cluster's members.
 //!
 //! What it does not see: how fast clients are served (see `bounded_latency`). While an operator changes the cluster, it
 //! checks only that removed members end.
@@ -83,7 +83,8 @@ pub struct Availability {
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
     /// The last time at which a write succeeded.
     served_at: Nanos,
-    /// The failed writes among those called since `served_at`, as the call time of the first one and their count.
+    /// The call time of the first failed write, and the number of failed writes. Only writes that were called since
+    /// `served_at` count.
     failed_writes: Option<(Nanos, u64)>,
 }
 

@@ -1,14 +1,15 @@
 //! Every call at a healthy member succeeds within a bound.
 //!
-//! How it checks: a missed wake-up does not stop a cluster, but only delays a call until the next tick, so the checker
-//! measures each call. A call must return in time if its member, the leader and a quorum have been healthy for
-//! [`SETTLED`] election timeouts before it, and stay healthy. Healthy means that no fault affects them and that they
-//! can talk to each other. Some errors count as correct answers: the store refuses some requests, a learner rejects
-//! what only voters answer, and queues that the scenario has shortened are full now and then.
+//! How it checks: the checker measures the latency of each call. This finds bugs such as a missed wake-up, which does
+//! not stop the cluster but delays a call until the next tick. A call must return in time if its member, the leader and
+//! a quorum have been healthy for [`SETTLED`] election timeouts before it, and stay healthy. Healthy means that no
+//! fault affects them and that they can talk to each other. Some errors count as correct answers: the store refuses
+//! some requests, a learner rejects what only voters answer, and queues that the scenario has shortened are full now
+//! and then.
 //!
-//! A member without a leader must answer, too: with an error, once the request has waited as long as it may
-//! (`request_timeout_ms`). This is checked at members that no fault affects, except partitions between members, if the
-//! client waits that long.
+//! A member without a leader must answer, too. It must return an error once the request has waited for
+//! `request_timeout_ms`. This is checked only if the client waits that long, and only if the member is affected by no
+//! fault other than a partition between members.
 //!
 //! Healthy connections may also lose bytes, and deliver them late. Time in which the network delays a message that the
 //! call needs does not count ([`NetworkDelays`]). If a client gives up while the time that does count is still within
@@ -297,8 +298,8 @@ fn observes(request: &Request) -> bool {
     matches!(request, Request::Concurrency(Concurrency::Observe { .. }))
 }
 
-/// Whether a member that gets this request first asks all other members for their versions, including members that do
-/// not respond.
+/// Whether the member must ask all other members for their versions before it handles this request. Such a request can
+/// be delayed by any member that does not respond.
 fn asks_all_members(model: &Model, request: &Request) -> bool {
     matches!(request, Request::Auth(request) if request.changes()) && !model.state().users.is_enabled
 }

@@ -143,7 +143,8 @@ impl Durability {
             // Find the first entry that is lost or replaced. If there is none, the term or the vote is lost.
             let missing = (member.log.memory.len() < durable.len()).then_some(member.log.memory.len() + 1);
             let lost = other.map(|(index, _)| index as usize).or(missing);
-            // A lost write of a client is more convincing evidence, so the report prefers one.
+            // If one of the lost entries was acknowledged to a client, report that entry, because it is the more
+            // convincing evidence.
             let is_acknowledged = |index: &usize| self.acknowledged.get(index - 1).is_some_and(Option::is_some);
             let lost = lost.map(|lost| (lost..=durable.len()).find(is_acknowledged).unwrap_or(lost) as u64);
             let other = other.map_or(String::new(), |(index, (a, b))| {
@@ -254,8 +255,8 @@ impl Durability {
         self.has_last_committed(node, term)
     }
 
-    /// Checks that a new leader's log has the last entry that was committed before `term`. If it has, it also has all
-    /// earlier entries (see `log_matching`).
+    /// Checks that a new leader's log has the last entry that was committed before `term`. A log with that entry also
+    /// has all earlier entries (see `log_matching`).
     fn has_last_committed(&self, node: NodeNumber, term: u64) -> Finding {
         let mut committed = self.committed.iter().enumerate().filter_map(|(position, it)| Some((position, (*it)?)));
         let Some((position, last)) = committed.rfind(|(_, it)| it.term < term) else { return Ok(CHECKED) };

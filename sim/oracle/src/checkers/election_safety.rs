@@ -1,7 +1,7 @@
 //! A term has at most one leader, and a member gives at most one vote in a term.
 //!
 //! How it checks:
-//! - All members that lead in a term or follow a leader in it name the same leader.
+//! - In each term, all members that know a leader agree on which member it is.
 //! - The term that a member hands to its disk never decreases, and its vote within a term never changes. After a crash,
 //!   the member is held to the term and the vote that were durable, even if it recovers different ones.
 //!

@@ -7,8 +7,8 @@
 //! undecided, because the run proves nothing.
 //!
 //! What it does not see: calls that began before the outage, which may still be acknowledged. Lease renewals and
-//! requests for a lease's TTL may also succeed during the first election timeout, because the leader answers them alone
-//! for that long. `leases` checks those.
+//! requests for a lease's TTL may also succeed during the first election timeout, because the leader answers them
+//! without a quorum for that long. `leases` checks these answers.
 use std::collections::BTreeSet;
 
 use detcd_history::{

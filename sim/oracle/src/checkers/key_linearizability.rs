@@ -1,15 +1,15 @@
 //! Each key by itself is linearizable: there is one order of all calls on it that explains every answer.
 //!
 //! How it checks: it searches for such an order with [`check_history`] when the run is over. It uses only calls and
-//! answers, and no revision or log index, so it is independent of `strict_serializability`. It trusts the nodes in one
-//! thing: a write with an unknown outcome had taken effect by the time the first node applied it, and has no effect if
-//! no node applies it. Without this assumption, such writes would make the search too long.
+//! answers, and no revision or log index, so it is independent of `strict_serializability`. It makes one assumption
+//! about what the nodes report: a write with an unknown outcome had taken effect by the time the first node applied it,
+//! and has no effect if no node applies it. Without this assumption, such writes would make the search too long.
 //!
 //! For a transaction, it checks what the transaction says about each key. If a transaction got no answer, each branch
 //! is possible.
 //!
-//! The search is exponential in the number of concurrent calls, and nearly linear in the length of a history. It tries
-//! the order in which nodes applied the writes first. If a search exceeds its budget, the checker is undecided.
+//! The search is exponential in the number of concurrent calls, and nearly linear in the length of a history. It starts
+//! with the order in which the nodes applied the writes. If a search exceeds its budget, the checker is undecided.
 //!
 //! What it does not see: wrong relations between keys, such as a range read that mixes two revisions, and the keys of
 //! locks and elections.

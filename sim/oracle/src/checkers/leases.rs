@@ -2,8 +2,8 @@
 //! renews expires soon after that, and members then reject its renewal.
 //!
 //! How it checks: a leader reports which request revokes an expired lease, and the lease ends when the first node
-//! applies that request. The checker compares this moment with the calls of clients. Which keys a revocation deletes,
-//! and that they go in one revision, is checked by `strict_serializability`.
+//! applies that request. The checker compares this moment with the calls of clients. `strict_serializability` checks
+//! that a revocation deletes the right keys, all in one revision.
 //!
 //! Times are measured on the members' clocks, including their drift. Once a leader has been healthy for [`SETTLED`]
 //! election timeouts past a lease's expiry, it must revoke the lease within the latency bound for calls. No lease
@@ -208,7 +208,7 @@ impl Leases {
     }
 
     /// Checks a leader's answer about a lease. A leader must know the lease from when it applies the grant until it
-    /// applies the revocation. A request that arrived before the grant may find the lease or not.
+    /// applies the revocation. A request that arrived before the grant may or may not find the lease.
     fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseAnswer, asked_at: Nanos, now: Stamp) -> Finding {
         if let LeaseAnswer::TimeLeft { seconds } = told {
             let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);

@@ -1,11 +1,13 @@
 //! If two members have an entry with the same index and term, their logs are the same up to this entry.
 //!
 //! How it checks: the checker remembers the first entry that it sees for each index and term, with a hash of the log
-//! before it. Every other member must have the same. It checks also that a leader only appends to its log, and that a
-//! committed entry never changes and is the same on all members.
+//! before it. Any other member with an entry at that index and term must have the same entry and hash. The checker also
+//! verifies that a leader only appends to its log, and that a committed entry never changes and is the same on all
+//! members.
 //!
 //! A member may use a term twice if it forgot the term in a crash and no other member has an entry of that term. This
-//! happens because a sole voter becomes leader before its term is durable, although it sends nothing until then.
+//! happens because a sole voter becomes leader before its term is durable. (It sends no messages until the term is
+//! durable.)
 //!
 //! What it does not see: entries that a snapshot replaced.
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
-//! All members agree on the membership after each conf change, and act by it.
+//! All members agree on the membership after each conf change, and behave accordingly.
 //!
 //! How it checks:
 //! - After the same log index, all members have the same voters and learners. They may know them from a conf change,
 //!   from a snapshot or from their files. Snapshots and files also have the ids of removed members.
-//! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed
-//!   learners, and never adds a removed member.
+//! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed number
+//!   of learners, and never adds a removed member.
 //! - A member that stands for election is a voter, according to the entries that it has applied. A member that exits
 //!   saying that it was removed has really been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A

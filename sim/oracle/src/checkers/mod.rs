@@ -13,7 +13,7 @@
 //! - Timing: `bounded_latency`, `availability`, `recovery`, `failed_calls`. In a scenario that breaks the cluster on
 //!   purpose, `expected_outage` runs.
 //!
-//! The tests prove of each checker that it can fail: they change one event of a good history and expect a violation.
+//! The tests show that each checker can fail: they change one event of a correct history and expect a violation.
 //!
 //! This module may use `describe` and `model`.
 mod access;
@@ -79,7 +79,8 @@ pub struct CheckerConfig {
     pub has_quota: bool,
     /// Whether the scenario makes queues so short that a healthy member rejects requests.
     pub has_short_queues: bool,
-    /// Whether the members are whole nodes with their gRPC services, and not only their cores as in the fast world.
+    /// Whether the members are complete nodes with gRPC services. This is false in the fast world, which simulates only
+    /// each node's core.
     pub has_services: bool,
     /// Whether clients take locks or campaign in elections.
     pub has_locks: bool,
@@ -95,8 +96,8 @@ pub struct CheckerConfig {
     /// Whether each process gets its own random flags. If so, some members may ask for pre-votes although `pre_vote` is
     /// off.
     pub varies_flags: bool,
-    /// Whether some processes run an earlier release. It reports fewer events, and does not follow some rules that were
-    /// introduced later.
+    /// Whether some processes run an earlier release. Such a process reports fewer events, and does not follow some
+    /// rules that were introduced later.
     pub has_earlier_release: bool,
     /// The way in which the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,

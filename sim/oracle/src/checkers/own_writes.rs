@@ -36,7 +36,8 @@ pub struct OwnWrites {
     clocks: Clocks,
     /// Each revision, with the time at which the first member applied it.
     revisions: Vec<(Nanos, i64)>,
-    /// `Lock` and `Campaign` calls that have not succeeded. A member may work on one after its client has given up.
+    /// `Lock` and `Campaign` calls that have not succeeded. A member may still work on such a call after its client has
+    /// given up.
     entrants: BTreeMap<OpId, (NodeNumber, Concurrency)>,
     /// The time since which the leader has been free to compact, because neither a fault nor an alarm has prevented it.
     may_compact_since: Option<Nanos>,

@@ -3,11 +3,13 @@
 //! How it checks: it tests the precondition of each accepted operation against what the member itself knew at that
 //! moment.
 //! - A voter is removed only if the connected members are a quorum of the voters that remain.
-//! - A voter is added only if the connected voters are a quorum even without it. A sole voter may always add one.
+//! - A voter is added only if the connected voters are a quorum of the enlarged cluster. A sole voter may always add a
+//!   second voter.
 //! - A learner is promoted only by the leader, and only if it has acknowledged [`CAUGHT_UP_PERCENT`] of the leader's
 //!   log.
-//! - A member whose data directory is empty, belongs to another member, or dates from before its last start exchanges
-//!   no Raft message with a peer that met it during its last run.
+//! - A member with the wrong data directory exchanges no Raft messages with peers that were in contact with it during
+//!   its last run. A directory is wrong if it is empty, belongs to another member, or dates from before the member's
+//!   last start.
 //!
 //! What it does not see: whether a member is right about its connections, which the fault `refused_removal` tests. The
 //! model checks the preconditions of compactions and of all other calls.

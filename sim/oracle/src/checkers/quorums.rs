@@ -1,9 +1,8 @@
-//! The recorded messages show a quorum for each commit, read, renewal and repair, even if nothing would have gone wrong
-//! without it.
+//! Each commit, linearizable read, lease renewal and repair is backed by messages from a quorum. Acting without a
+//! quorum is a violation even if it does no harm in this run.
 //!
 //! How it checks: a voter *vouches* for its leader when it answers a heartbeat, or asks for a read index. A member is
-//! *confirmed* as of the latest moment since which a quorum has vouched, according to the messages that it has
-//! received.
+//! *confirmed* as of time T if the messages that it has received show that a quorum vouched at T or later.
 //! - A member answers a linearizable read only if it is confirmed as of a moment after the call began. The answer
 //!   reflects everything that any member had applied when the call began.
 //! - A leader answers about a lease only if it is confirmed as of one election timeout before the request, on its own
@@ -40,8 +39,8 @@ pub struct Quorums {
     /// The moment at which each member last vouched for another one, keyed by the sender and the receiver. A member
     /// vouches for its leader by answering a heartbeat or by asking for a read index.
     vouched: BTreeMap<[MemberId; 2], Moment>,
-    /// For each leader and each member that it has sent a read index to, the leader's `confirmed` moment when it sent
-    /// the last one. That is the latest moment since which a quorum had vouched for the leader.
+    /// The leader's `confirmed` value at the time when it last sent a read index to a member, keyed by the leader and
+    /// that member. `confirmed` is the latest time T such that a quorum has vouched for the leader at T or later.
     passed_on: BTreeMap<[MemberId; 2], Moment>,
     reads: BTreeMap<OpId, Read>,
     /// The highest index that any member has committed.

@@ -1,7 +1,7 @@
 //! Members obey the rules on which Raft's guarantees rest.
 //!
-//! A broken rule loses data only if a crash or an election comes at the worst moment. The rule itself is broken long
-//! before, so this checker finds such bugs early.
+//! Breaking a rule loses data only if a crash or an election comes at the worst moment. By checking the rules
+//! themselves, this checker finds such bugs without having to hit that moment.
 //!
 //! How it checks: it tracks what is durable on each member's own disk, and compares that with the messages that the
 //! member sends.
@@ -42,8 +42,8 @@ const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
 pub struct RaftRules {
-    /// The time for which a member still counts as hearing from its leader after a message, in nanoseconds on the
-    /// member's own clock.
+    /// For this long after a message from its leader, a member counts as being in contact with the leader. The unit is
+    /// nanoseconds on the member's own clock.
     hears_ns: u64,
     /// Whether members use pre-votes. Without them, a member starts an election where it would otherwise ask for
     /// pre-votes.
@@ -84,9 +84,9 @@ struct Member {
     /// Whether the member has received a message with a higher term, and so may have left its own term. The member
     /// reports a new term only after it has handled all messages that arrived at the same time.
     may_have_left_term: bool,
-    /// For each vote request, keyed by candidate and term: whether the member must reject it, because the member was
-    /// hearing from a leader each time the request arrived. This is stored because the answer waits for the disk, and
-    /// may be sent much later.
+    /// Whether the member must reject a vote request, keyed by candidate and term. It must reject a request if it was
+    /// in contact with a leader each time the request arrived. This is stored because the answer waits for the disk,
+    /// and may be sent much later.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
     /// The content that the member's disk will have once all written batches are durable.

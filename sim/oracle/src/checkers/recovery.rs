@@ -1,11 +1,11 @@
 //! After the faults end, the cluster recovers within a bound.
 //!
 //! How it checks: the time allowed for recovery begins with [`Phase::Recovery`]. Within that time, a running member
-//! must become leader, a write that began in this phase must be acknowledged, and every running member must apply what
-//! any member had applied when that write was acknowledged. At [`Phase::Over`] all running members must have applied
-//! what any member had applied a moment before. The small lag is allowed because leaders still revoke leases after the
-//! clients have stopped. While a fault is still active, because the scenario never repairs it, it is enough if a quorum
-//! meets these conditions.
+//! must become leader, and a write that began in this phase must be acknowledged. Every running member must also catch
+//! up to the highest index that had been applied when that write was acknowledged. At [`Phase::Over`] all running
+//! members must have applied what any member had applied a moment before. The small lag is allowed because leaders
+//! still revoke leases after the clients have stopped. While a fault is still active, because the scenario never
+//! repairs it, it is enough if a quorum meets these conditions.
 //!
 //! What it does not see: how the cluster behaves during the faults (see `bounded_latency` for the time before them).
 use std::collections::VecDeque;

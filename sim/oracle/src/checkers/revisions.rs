@@ -10,7 +10,7 @@
 //! - After the faults a write succeeds.
 //!
 //! What it does not see: changes that no client has seen, and a watch that misses deletions whose answer does not name
-//! the keys. The checkers that know the log of simulated members do see these.
+//! the keys. In a simulation, other checkers cover these cases, because they can see the members' logs.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{

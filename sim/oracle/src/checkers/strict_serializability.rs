@@ -1,8 +1,8 @@
 //! Every read and write takes effect at one moment between its call and its return, and its answer is right for this
 //! moment.
 //!
-//! How it checks: the log orders the writes, and the revision in its answer tells where a read belongs. So there is no
-//! order to search for, and each answer is checked on its own:
+//! How it checks: the log orders the writes, and the revision in a read's answer places the read among them. So there
+//! is no order to search for, and each answer is checked on its own:
 //! - An answer, including its revision, is what the model of the store answers at that place in the log.
 //! - A read is at least as new as every answer that returned before the read was called.
 //! - An acknowledged write is applied once, at the index that the member reports. A write that definitely failed is
@@ -12,8 +12,8 @@
 //! A client that reads an old revision may still get the right value. Such a violation is reported only at the end of
 //! the run, and only if the checker finds no other violation, because a wrong value is better evidence.
 //!
-//! What it does not see: serializable reads, which may be old (see `serializable_reads`). It trusts the order in which
-//! nodes report to apply the log (`key_linearizability` does not).
+//! What it does not see: serializable reads, which may be old (see `serializable_reads`). Unlike `key_linearizability`,
+//! it trusts the nodes' reports about the order in which they apply entries.
 use std::collections::BTreeMap;
 
 use detcd_history::{Answer, Body, Event, NodeNumber, OpId, Outcome, Request, Stamped, node::NodeEvent};

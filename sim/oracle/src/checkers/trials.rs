@@ -1,8 +1,8 @@
-//! Each trial, an experiment beside the cluster, has the expected outcome. For example, a malformed request gets the
-//! right error, and a copy of good data starts.
+//! Each trial has the expected outcome. A trial is an experiment that runs alongside the normal workload. For example,
+//! a malformed request must get the right error, and a member must be able to start from a copy of intact data.
 //!
-//! How it checks: the faults of `faults/trials` record what they expect and what they got. In an expected text `…`
-//! stands for anything.
+//! How it checks: the faults of `faults/trials` record what they expect and what they got. In the expected text, `…` is
+//! a wildcard.
 use detcd_history::{Event, Stamped};
 
 use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};

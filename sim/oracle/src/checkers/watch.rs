@@ -2,15 +2,16 @@
 //!
 //! How it checks: for each watcher, the checker keeps the next revision that is to be delivered. Every response must
 //! continue exactly there, with all changes that the model of the store has for the watched keys. A watcher that
-//! reconnects continues from its last revision, so that changes in between must not be lost either. It checks also:
+//! reconnects continues from its last revision, so it must also get the changes that were made while it was
+//! disconnected. The checker also verifies the following:
 //! - A change is delivered only after some member has applied it.
 //! - The revision in the header is at least that of the delivered changes, and does not decrease within a watch.
 //! - A progress notification comes after all changes up to its revision.
-//! - In a calm period, a watch is created in time, delivers in time what its member has applied, and ends only when its
-//!   watcher cancels it. A period is calm after some time without an active fault and without a start or stop of a
-//!   member. Learners reject watches. Nothing is late while the network itself delays the connection, or if the watcher
-//!   reads slowly. A new member that has known a leader creates no watches until it has caught up and serves, because
-//!   it may not have the cluster's users yet.
+//! - In a calm period, a watch must be created within a time limit, and must deliver each change within a time limit
+//!   after its member has applied the change. It may end only when its watcher cancels it. A period is calm after some
+//!   time without an active fault and without a start or stop of a member. Learners reject watches. Nothing is late
+//!   while the network itself delays the connection, or if the watcher reads slowly. A new member that has known a
+//!   leader creates no watches until it has caught up and serves, because it may not have the cluster's users yet.
 //!
 //! What it does not see: late changes outside of calm periods.
 use std::collections::{BTreeMap, VecDeque};
@@ -321,7 +322,7 @@ impl OpenWatch {
         Ok(())
     }
 
-    /// The next change to deliver, if its revision is before this one.
+    /// Returns the next change that the watch must deliver, if that change's revision is lower than `before`.
     fn next_change(&self, replay: &LogReplay, before: i64) -> Option<(i64, String)> {
         if self.next == 0 {
             return None;

@@ -4,8 +4,8 @@
 //! - A stream gets no more responses to progress requests than its client has sent such requests.
 //! - Any other notification goes to a watch that has asked for periodic notifications. The watch gets at most one in
 //!   each progress interval, measured on its member's clock, and none within one interval after it got events.
-//! - No notification has a revision from before the start of its watch. A client that went on from there would get
-//!   changes twice.
+//! - No notification has a revision from before the start of its watch. A client that resumed from such a revision
+//!   would get changes twice.
 //!
 //! What it does not see: whether all changes before a notification were delivered (see `watch`).
 use std::collections::BTreeMap;

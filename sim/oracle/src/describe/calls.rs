@@ -166,7 +166,8 @@ fn txn(txn: &Txn) -> String {
     format!("txn [{compares}] then {{{}}} else {{{}}}", branch(&txn.success), branch(&txn.failure))
 }
 
-/// Formats a value in quotes. The end of a long value is left out, and so is the padding of the simulated clients.
+/// Formats a value in quotes. The end of a long value is left out, and so is the padding that simulated clients add to
+/// their values.
 pub fn value(value: &Text) -> String {
     let padding = Some(value.trim_end_matches('x').len()).filter(|end| *end > 0 && value.len() - end >= PADDING_MIN);
     match padding.into_iter().chain(value.char_indices().nth(VALUE_SHOWN).map(|(end, _)| end)).min() {

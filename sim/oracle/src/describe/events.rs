@@ -25,7 +25,7 @@ pub enum Subject {
     Network,
     Node(NodeNumber),
     Client(u64),
-    /// A program beside the members, by its name.
+    /// A program that runs alongside the members, identified by its name.
     Program(Text),
 }
 
@@ -166,7 +166,7 @@ fn program_event(event: &ProgramEvent) -> String {
     }
 }
 
-/// The first line of a text that may be as long as a whole page.
+/// Returns the first line of a text. The full text can be long, such as a whole HTTP page.
 fn first_line(text: &str) -> String {
     printable(text.split('\n').next().unwrap_or_default(), 200)
 }

@@ -12,7 +12,7 @@ const ID_CHARS_MIN: usize = 8;
 
 #[derive(Default)]
 pub struct Names {
-    /// Names by id. The id of a member has two keys: in hexadecimal and in decimal.
+    /// Maps ids to names. Each member is listed twice, under its hexadecimal id and under its decimal id.
     names: BTreeMap<String, String>,
     /// `NAME is ID` for each member, in the order of their first start.
     legend: Vec<String>,

@@ -1,6 +1,6 @@
 //! Access control: who is calling, and whether the caller may make the request.
 //!
-//! A member decides in three steps, each in the state that it has then:
+//! A member decides in three steps, and its state may change between them:
 //! 1. [`Users::identify`] turns the caller's credentials into an identity, or into none.
 //! 2. [`Model::admits`] makes the checks that happen only when the request arrives.
 //! 3. [`Model::permits`] makes the checks that happen when the request takes effect. For a write, that is when its log

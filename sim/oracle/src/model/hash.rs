@@ -29,8 +29,8 @@ pub fn of_compaction(store: &Store, revision: i64) -> Option<Body> {
 }
 
 /// Hashes the versions up to `revision`. As in etcd, a version from before the last compaction is included only if it
-/// is still live at `revision`. The exception is when `keeps_any` is false, which means that etcd's list of versions to
-/// keep is empty. Then all those versions are included.
+/// is still live at `revision`. If `keeps_any` is false, etcd's list of versions to keep is empty, and this filter is
+/// not applied.
 fn hash(store: &Store, compacted: i64, revision: i64, keeps_any: bool) -> Body {
     let is_kept = |kv: &&KeyValue| !keeps_any || store.get(&kv.key, revision) == Some(kv);
     let left = store.live(&Keys::all(), compacted.min(revision)).filter(is_kept);

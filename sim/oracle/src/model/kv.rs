@@ -58,7 +58,8 @@ fn operations<'a>(store: &Store, request: &'a Request, revision: i64) -> Vec<&'a
     branch(store, txn, revision).1.iter().flat_map(|operation| operations(store, operation, revision)).collect()
 }
 
-/// Whether the compares of a transaction hold at `revision`, and the operations that it executes then.
+/// Returns whether the compares of a transaction hold at `revision`, and the operations of the branch that this result
+/// selects.
 fn branch<'a>(store: &Store, txn: &'a Txn, revision: i64) -> (bool, &'a [Request]) {
     let holds = |compare: &Compare| {
         let mut kvs = store.live(&compare.keys, revision).peekable();

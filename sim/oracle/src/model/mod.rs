@@ -1,4 +1,4 @@
-//! The model of the API: what one correct etcd answers to requests that come one after another.
+//! The model of the API. It gives the answers of a single correct etcd server that handles one request at a time.
 //!
 //! It is the specification against which the checkers compare a cluster, so it uses no code of the node, and is simple
 //! rather than fast. `tests/etcd/random` compares it with a real etcd.
@@ -56,7 +56,7 @@ pub struct Model {
     ttl_min: i64,
 }
 
-/// The model between two requests. A clone is cheap.
+/// The state of the model between two requests. It is cheap to clone.
 #[derive(Debug, Clone)]
 pub struct State {
     pub revision: i64,
@@ -161,7 +161,8 @@ impl Model {
         kv::read(&self.store, request, state)
     }
 
-    /// Whether a member may answer `got`, when [`Model::read`] has returned `right` as the model's answer in `state`.
+    /// Whether `got` is an acceptable answer to `request`. `right` is the answer that [`Model::read`] returned in
+    /// `state`. The two need not be equal, because some requests have several correct answers.
     pub fn allows(&self, request: &Request, state: &State, right: &Result<Body, Refusal>, got: &Body) -> bool {
         match (request, right, got) {
             // The remaining TTL depends on a clock, so it is not compared.

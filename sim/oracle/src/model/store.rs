@@ -104,7 +104,8 @@ impl Store {
         at.map_or_else(Default::default, |at| self.ends[at])
     }
 
-    /// The newest of these versions up to `revision`, unless it is a deletion.
+    /// Returns the newest version in `places` that was written at or before `revision`. Returns `None` if there is no
+    /// such version, or if it is a deletion.
     fn at(&self, places: &[(i64, usize)], revision: i64) -> Option<&KeyValue> {
         let is_visible = |(modified, _): &(i64, usize)| *modified <= revision;
         // Most reads ask for the current revision.

@@ -3,7 +3,7 @@ use detcd_history::{Keys, NO_END, Request, Text, Txn};
 
 use super::Refusal;
 
-/// The most compares of a transaction, and the most operations of a branch.
+/// The maximum number of compares in a transaction, and of operations in each of its branches.
 pub const OPERATIONS_MAX: usize = 128;
 
 pub fn check(request: &Request) -> Result<(), Refusal> {
@@ -50,7 +50,7 @@ impl Written<'_> {
     }
 }
 
-/// Checks each branch, and returns the writes of both. Only one of them is executed.
+/// Checks the two branches separately, because only one of them is executed. Returns the combined writes of both.
 fn check_writes(txn: &Txn) -> Result<Written<'_>, Refusal> {
     let (mut all, failure) = (check_branch(&txn.success)?, check_branch(&txn.failure)?);
     all.puts.extend(failure.puts);

@@ -9,13 +9,14 @@ impl Model {
         self.watched(watch, revision).find(|(_, may_lack)| !may_lack).map(|(kv, _)| kv)
     }
 
-    /// Checks everything that the watch has delivered of one revision. The error holds the correct events.
+    /// Checks the events that the watch has delivered for one revision. The error holds the correct events.
     pub fn check_events(&self, watch: &Watch, revision: i64, got: &[WatchedEvent]) -> Result<(), Vec<WatchedEvent>> {
         let was_delivered = |kv: &KeyValue| got.iter().any(|event| event.kv == *kv);
         let changes = self.watched(watch, revision).filter(|(kv, may_lack)| !may_lack || was_delivered(kv));
         let right: Vec<_> = changes.map(|(kv, _)| self.event(watch, kv)).collect();
         let is_right = |(right, got): (&WatchedEvent, &WatchedEvent)| {
-            // A compaction removes earlier versions, so an event that is sent after it may lack its previous version.
+            // A compaction removes earlier versions, so an event that is sent after the compaction may lack the key's
+            // previous version.
             let lacks_previous = got.previous.is_none() && revision <= self.state.compacted;
             right.kv == got.kv && right.deleted == got.deleted && (lacks_previous || right.previous == got.previous)
         };

@@ -1,4 +1,4 @@
-//! Makes work take time: after each turn of its event loop, a process does nothing for a while.
+//! Simulates CPU time by pausing a process briefly after each turn (iteration) of its event loop.
 //!
 //! Without this a simulated node would handle each input at the moment at which it arrives. On a real machine several
 //! inputs queue up, and are handled in one turn.
@@ -31,8 +31,8 @@ pub struct Turns {
     turn: u64,
 }
 
-/// A waker that resumes the process after the pause that follows a turn of its event loop, unless the process has been
-/// killed or is also paused for another reason.
+/// A waker that ends the pause after a turn of the event loop. It does not resume a process that has been killed, or
+/// that is also paused for another reason.
 struct EndOfTurn {
     state: Arc<Mutex<ProcessState>>,
     process: Process,

@@ -1,4 +1,4 @@
-//! Converts the way in which a node has exited to the simulated world's exit kinds.
+//! Converts a node's reason for exiting to an `ExitKind`.
 use detcd_history::ExitKind;
 use detcd_node::error::{ExitReason, Failure};
 

@@ -81,7 +81,7 @@ pub struct Upkeep {
 /// Wraps a node's replica, so that a caller can observe or change what each step does.
 pub type Wrap = Arc<dyn Fn(NodeNumber, Replica) -> Box<dyn Step> + Send + Sync>;
 
-/// Runs a node of another version. Returns how it has ended, and why.
+/// A function that runs a different version of the node. It returns the kind of the node's exit, and the reason.
 pub type OtherVersion =
     Arc<dyn Fn(NodeNumber, Config, Host, Stop) -> LocalBoxFuture<'static, (ExitKind, String)> + Send + Sync>;
 
@@ -143,7 +143,7 @@ pub type PauseId = u64;
 pub struct Exit {
     pub kind: ExitKind,
     pub reason: String,
-    /// Whether a fault that was in force may cause this exit.
+    /// Whether a fault that was active at the time explains this exit.
     pub allowed: bool,
 }
 
@@ -206,7 +206,8 @@ impl Cluster {
         !self.node(number).state.lock().pauses.is_empty()
     }
 
-    /// The nodes whose process ended by itself for no reason that a fault explains, with the error.
+    /// Returns each node whose process has exited unexpectedly, together with the error. Exits that a fault explains
+    /// are left out.
     pub fn exits(&self) -> Vec<(NodeNumber, String)> {
         let exits = self.nodes.iter().filter_map(|node| {
             let exit = node.state.lock().exit.clone().filter(|exit| !exit.allowed)?;
@@ -220,8 +221,8 @@ impl Cluster {
         self.node(number).state.lock().exit.clone()
     }
 
-    /// From now on a fault may make the process end in one of these ways. Each call must be paired with a call of
-    /// [`Cluster::forbid_exit`].
+    /// Marks these kinds of exit as expected from now on, because a fault may cause them. Each call must be paired with
+    /// a call of [`Cluster::forbid_exit`].
     pub fn allow_exit(&self, number: NodeNumber, kinds: &'static [ExitKind]) {
         self.node(number).state.lock().allowed_exits.push(kinds);
     }
@@ -236,7 +237,7 @@ impl Cluster {
         state.allowed_exits.remove(at);
     }
 
-    /// From now on no fault may make this machine's process end.
+    /// Cancels all calls of [`Cluster::allow_exit`] for this machine, so that no fault explains an exit any more.
     pub fn forbid_exits(&self, number: NodeNumber) {
         self.node(number).state.lock().allowed_exits.clear();
     }
@@ -279,15 +280,15 @@ impl Cluster {
         create_root(&node.machine);
     }
 
-    /// Starts a process that joins the cluster as this member. As an operator would do, the process is given the names
-    /// and URLs of all `members`.
+    /// Starts a process that joins the cluster as this member. The process gets the names and URLs of all `members`, as
+    /// it would from an operator.
     pub fn join(&self, number: NodeNumber, member: u64, members: &[Peer]) {
         self.start_with(number, member, members, ClusterState::Existing);
     }
 
-    /// Like [`Cluster::join`], but with the flags of a new cluster. If the process cannot ask the others, it creates a
-    /// separate cluster. Checkers would mistake its entries for those of this cluster, so they do not see what the
-    /// process does.
+    /// Like [`Cluster::join`], but with the flags of a new cluster. If the process cannot reach the other members, it
+    /// creates a separate cluster. Checkers would mistake its entries for those of this cluster, so they do not see
+    /// what the process does.
     pub fn start_new_cluster(&self, number: NodeNumber, member: u64, members: &[Peer]) {
         self.start_with(number, member, members, ClusterState::New);
     }
@@ -337,7 +338,7 @@ impl Cluster {
         self.restart(number);
     }
 
-    /// The next process on this machine listens at this URL for its peers, and at no other.
+    /// Sets the only peer URL on which the next process on this machine listens.
     pub fn set_peer_url(&self, number: NodeNumber, url: &str) {
         let mut state = self.node(number).state.lock();
         state.config.listen_peer_urls = vec![url.to_owned()];

@@ -1,13 +1,13 @@
 //! One file's bytes, as the page cache and the medium hold them, and what a power loss leaves of them.
 //!
 //! Changes are pending until a sync makes them durable. Until then a disk may write any of their sectors, in any order,
-//! at any time. A power loss therefore leaves, for each sector, the bytes after any one of its pending writes, or the
-//! durable ones. The file's length may be any that it has had since the last sync.
+//! at any time. After a power loss, each sector therefore holds either its durable content or the content that it had
+//! after any one of its pending writes. The file's length may be any that it has had since the last sync.
 //!
-//! After a failed sync Linux marks the pages as clean, although they were not written. Here these changes stay pending,
-//! but as clean ones: a process reads them, and a power loss may leave them on the medium, but later syncs do not write
-//! them. A sector that is written again afterwards becomes dirty as a whole, older changes in it included. The same
-//! holds for the length.
+//! After a failed sync Linux marks the pages as clean, although they were not written. The model keeps such changes
+//! pending and marks them as clean: reads still return them, and a power loss may leave them on the medium, but later
+//! syncs do not write them. A sector that is written again afterwards becomes dirty as a whole, including its older
+//! changes. The file's length is treated in the same way.
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -55,8 +55,8 @@ impl Change {
     }
 }
 
-/// The share of one file's pending changes a power loss destroys. Losing everything and losing nothing are cases of
-/// their own, because they would be unlikely if each of many sectors were decided separately.
+/// How much of a file's pending changes is lost in a power loss. Losing everything and losing nothing are separate
+/// cases, because they would almost never occur if each of many sectors were decided independently.
 enum Loss {
     Everything,
     Nothing,
@@ -159,7 +159,8 @@ impl Content {
         assert_eq!(self.durable.allocated(), &self.allocated);
     }
 
-    /// Writes the dirty sectors as they are now, and the length. Clean changes in other sectors stay pending.
+    /// Makes the current content of the dirty sectors and the file's length durable. Clean changes in other sectors
+    /// stay pending.
     fn sync_dirty(&mut self) {
         let mut dirty = written_sectors(&self.pending[self.clean..]);
         // A sector that was truncated away and not written again is a hole, so there is nothing to write for it.
@@ -176,7 +177,7 @@ impl Content {
         self.clean = self.pending.len();
     }
 
-    /// Makes all pending lengths and reservations durable, but no bytes.
+    /// Makes all pending lengths and reservations durable, but not the written data.
     fn resize_durable(&mut self) {
         for change in &self.pending {
             if let Change::Resize { len, reserved } = change {

@@ -1,30 +1,31 @@
 //! A machine's simulated disk, together with the file system and the kernel's page cache above it.
 //!
-//! Like a real one, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable (see
-//! `fsync(2)`). The model has four levels:
+//! Like a real system, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable
+//! (see `fsync(2)`). The model has four levels:
 //! - Sectors, the unit in which a disk writes: `medium` holds the durable bytes of files.
 //! - The page cache: `content.rs` holds the writes that are not durable yet, and decides what a power loss leaves of
-//!   them. The disk's own volatile write cache needs no model of its own, because an fsync empties both.
+//!   them. The disk's own volatile write cache needs no model of its own, because an fsync flushes both caches.
 //! - Directory entries: `tree.rs` holds the names of files, which need an fsync of their directory.
 //! - Operations: `handle.rs` is what a process calls, `queue.rs` has those in flight, `dispatch.rs` times them, and
 //!   `ops.rs` performs them.
 //!
 //! One [`SimDisk`] outlives all processes of its machine. Each process gets its own handle from
-//! [`SimDisk::new_process`]. The handle ends with `kill`, with `power_loss`, or with the next `new_process`. From then
-//! on its operations fail and change nothing, and none that is in flight is acknowledged.
+//! [`SimDisk::new_process`]. The handle is invalidated by `kill`, by `power_loss`, or by the next `new_process`. From
+//! then on its operations fail and change nothing, and none that is in flight is acknowledged.
 //!
 //! Operations are queued when they are called. There is one queue for each file, and one for all directories. An
 //! operation takes effect when its time has come, even if nothing awaits it.
 //!
-//! The disk can fail in every way in which real ones do, see `faults`. [`DiskStats`] counts the effects of each.
+//! See `faults` for the ways in which the disk can fail. [`DiskStats`] counts the effects of each kind of fault.
 //!
 //! Invariants:
 //! - What a sync has acknowledged survives every power loss. The exceptions are injected: syncs without effect,
 //!   misdirected writes, damage, and writes whose own sync failed before.
 //! - Operations of one queue take effect in the order of their calls.
-//! - The faults that apply to an operation are those at the time at which it takes effect.
-//! - Effects are applied, and reported to the observer, when the disk is next used after their time. Those of one queue
-//!   are reported in their order. No lock is held then, so the observer may call the disk.
+//! - An operation is subject to the faults that are active when it takes effect.
+//! - Effects are applied lazily: an operation that is due is applied, and reported to the observer, the next time the
+//!   disk is used. The effects of one queue are reported in order. The observer is called with no lock held, so it may
+//!   call the disk.
 mod armed;
 mod content;
 mod dispatch;
@@ -86,7 +87,7 @@ impl Default for DiskTiming {
     }
 }
 
-/// One machine's disk. Clones are handles to the same one.
+/// One machine's disk. Clones refer to the same disk.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Shared>);
 
@@ -120,8 +121,8 @@ impl SimDisk {
         SimDisk(Arc::new(Shared { node, time, observer, state }))
     }
 
-    /// The disk for a new process. Ends the handles of an earlier process, but completes the operations that it had in
-    /// flight.
+    /// Returns a disk handle for a new process. The previous process's handles become invalid, but its operations in
+    /// flight still take effect.
     pub fn new_process(&self) -> Arc<dyn Disk> {
         let epoch = self.0.with(|state, _| {
             state.resolve_crash();

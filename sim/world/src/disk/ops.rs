@@ -99,7 +99,8 @@ impl DiskState {
         Ok(())
     }
 
-    /// After a failed write, some of its first sectors may be written nevertheless, as far as there is space.
+    /// Applies the part of a failed write that still takes effect: a random number of its first sectors, limited to the
+    /// `fitting` bytes for which there is space.
     fn write_part(&mut self, file: FileId, offset: u64, mut data: Vec<u8>, fitting: u64) {
         let ends = sectors(offset, &data).map(|(_, at, part)| at - offset + part.len() as u64);
         let ends: Vec<u64> = [0].into_iter().chain(ends.filter(|end| *end <= fitting)).collect();

@@ -48,7 +48,7 @@ pub struct CompletionState {
     pub waker: Option<Waker>,
     /// The time at which the operation takes effect. This can change while the operation is queued.
     pub due: Duration,
-    /// The time for which `waker` has a timer.
+    /// The time at which a timer is set to wake `waker`.
     pub timer_at: Option<Duration>,
     /// Whether the caller has dropped the operation.
     pub abandoned: bool,

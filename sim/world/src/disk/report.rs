@@ -33,7 +33,7 @@ pub struct DiskStats {
     pub failed_reads: u64,
     pub failed_writes: u64,
     pub failed_syncs: u64,
-    /// Opens, lists, and changes of directory entries.
+    /// The number of failed opens, directory listings, and changes of directory entries.
     pub failed_entry_ops: u64,
     /// Sectors that are clean after a failed sync, although they were not written.
     pub sectors_dropped: u64,

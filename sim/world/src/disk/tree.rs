@@ -2,13 +2,13 @@
 //!
 //! A change of entries (a create, a rename or a remove) is pending until its directory is synced (see `fsync(2)`). A
 //! rename is atomic (see `rename(2)`). If it is between two directories, a sync of either makes it durable, because
-//! file systems write it as one journal transaction. After a failed sync a change is clean: a later sync makes it
-//! durable only together with a change that depends on it.
+//! file systems write it as one journal transaction. A change whose sync has failed is marked clean. Later syncs skip a
+//! clean change, unless they make another change durable that depends on it.
 //!
 //! Invariants:
 //! - `live` is `durable` with all pending changes applied, in order.
-//! - A change depends on every earlier change of the same name. It becomes durable, and survives a power loss, only
-//!   together with those.
+//! - A change depends on every earlier change of the same name. It can become durable, or survive a power loss, only if
+//!   those earlier changes do, too.
 use std::{
     collections::{BTreeMap, BTreeSet},
     io, mem,
@@ -231,8 +231,8 @@ impl Tree {
         self.lose_power_keeping(&mut || rng.next_u64() >> 63 == 1)
     }
 
-    /// Performs a power loss that keeps a pending change if `keep` says so, and if it keeps all changes that this one
-    /// depends on. `keep` is called for each change in order.
+    /// Simulates a power loss. A pending change survives if `keep` returns true for it and all changes that it depends
+    /// on survive. `keep` is called for each change in order.
     pub fn lose_power_keeping(&mut self, keep: &mut impl FnMut() -> bool) -> u64 {
         let (mut lost, mut lost_keys) = (0, BTreeSet::new());
         for change in mem::take(&mut self.pending) {

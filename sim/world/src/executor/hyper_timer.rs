@@ -1,4 +1,4 @@
-//! Lets hyper wait in simulated time, which the keepalive pings of HTTP/2 need.
+//! A timer that lets hyper wait in simulated time. HTTP/2 keepalive pings need it.
 use std::{
     pin::Pin,
     time::{Duration, Instant},

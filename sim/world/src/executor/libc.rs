@@ -1,4 +1,4 @@
-//! Clocks and random numbers for libraries, which ask libc for them.
+//! Simulated clocks and random numbers for libraries that get them from libc.
 //!
 //! These functions replace those of libc in the whole program. In the thread of a simulation they answer with simulated
 //! time and with numbers that depend on the seed. Elsewhere they ask the kernel.
@@ -43,7 +43,7 @@ pub fn choose_hash_keys(seed: u64) {
     HASH_KEYS.set(Some(seed));
     let _ = RandomState::new();
     HASH_KEYS.set(None);
-    // These calls keep the linker from dropping the functions, to which nothing else may refer.
+    // These calls keep the linker from dropping the libc replacements, which might have no other references.
     let mut time = timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointers are valid, and no random byte is written.
     unsafe {

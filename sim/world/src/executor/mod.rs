@@ -1,8 +1,8 @@
 //! Runs the tasks of all simulated processes in one thread. The seed decides their order, and how time passes.
 //!
 //! The next task is chosen at random from those that are ready, and each run of a task takes a few nanoseconds. If none
-//! is ready, time moves on to the next timer. So the same seed always gives the same run, and another one shows another
-//! interleaving.
+//! is ready, time moves on to the next timer. So the same seed always gives the same run, and a different seed gives a
+//! different interleaving.
 //!
 //! Libraries read clocks and random numbers by themselves. In the thread of a simulation they get simulated ones
 //! (`libc`).

@@ -1,7 +1,7 @@
 //! Real time and other threads, for a simulation that serves programs outside of it.
 //!
-//! While a simulation keeps pace with real time, other threads may wake its tasks. What it does then depends on them,
-//! and cannot be repeated. No other simulation is affected.
+//! While a simulation keeps pace with real time, other threads may wake its tasks. The run then depends on those
+//! threads, and cannot be reproduced. No other simulation is affected.
 //!
 //! Invariants:
 //! - Another thread never wakes a task directly, but only queues the task's waker here. The simulation's thread wakes
@@ -101,7 +101,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Starts to keep pace. It must be called by a task of the simulation.
+    /// Makes the simulation keep pace with real time. This must be called from a task of the simulation.
     pub fn keep() -> Pace {
         let outside = Process::current().world().outside.clone();
         let zero_ns = real_ns() - SimTime::current().now().as_nanos() as i128;

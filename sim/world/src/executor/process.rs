@@ -61,7 +61,7 @@ impl Process {
         process
     }
 
-    /// A process that ends with this task.
+    /// Starts a process that runs `main`. When `main` returns, the process is killed along with its other tasks.
     pub fn start(main: impl Future<Output = ()> + 'static) -> Process {
         let process = Process::empty();
         let own = process.clone();
@@ -81,7 +81,7 @@ impl Process {
         &self.0.world
     }
 
-    /// Makes this the current process, as long as the result lives.
+    /// Makes this the current process until the returned guard is dropped.
     pub(super) fn enter(&self) -> Entered {
         Entered(CURRENT.replace(Some(self.clone())))
     }
@@ -199,7 +199,7 @@ pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     Process::current().spawn(future)
 }
 
-/// A task's result, once there is one. The task keeps running if this is dropped.
+/// A handle for awaiting a task's result. The task keeps running if the handle is dropped.
 pub struct Task<T>(Option<FallibleTask<T, Process>>);
 
 /// The task's process was killed.

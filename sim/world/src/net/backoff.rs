@@ -11,7 +11,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pause before each retransmission, and the one after the last.
+    /// Returns the pause before each retransmission, followed by the final wait before the kernel gives up.
     pub fn pauses(self) -> impl Iterator<Item = Duration> {
         let next = move |pause: &Duration| Some((*pause * 2).min(self.longest));
         iter::successors(Some(self.first), next).take(self.retries as usize + 1)
@@ -22,8 +22,8 @@ impl Backoff {
         self.pauses().sum()
     }
 
-    /// The first retransmission from `now` on of something that was first sent at `since`. `None` if there is no
-    /// further one.
+    /// For a segment that was first sent at `since`, returns the time of its next retransmission at or after `now`.
+    /// Returns `None` if no retransmissions are left.
     pub fn next(self, since: Duration, now: Duration) -> Option<Duration> {
         let mut at = since;
         let mut repetitions = self.pauses().take(self.retries as usize).map(|pause| {

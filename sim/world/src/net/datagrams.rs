@@ -16,14 +16,15 @@ use crate::executor::Process;
 
 /// The most bytes that are in flight on one link, or wait at one machine. Further datagrams are dropped.
 pub const QUEUE_BYTES_MAX: usize = 4 << 20;
-/// What each datagram counts besides its data, so that the number of empty ones is bounded, too.
+/// The number of bytes that each datagram counts against the queue limit in addition to its payload. This bounds the
+/// number of empty datagrams, too.
 pub const OVERHEAD_BYTES: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datagram {
     pub from: SocketAddrV4,
     pub to: SocketAddrV4,
-    /// `None` stands for the ICMP message which says that nothing is bound to the port `from`.
+    /// The payload. `None` stands for an ICMP "port unreachable" message about the port `from`.
     pub data: Option<Vec<u8>>,
 }
 
@@ -41,7 +42,8 @@ impl Datagram {
 pub struct Datagrams {
     inboxes: BTreeMap<IpAddr, Inbox>,
     bytes_in_flight: BTreeMap<LinkId, usize>,
-    /// Owns a task for each datagram in flight, because a datagram travels on when its sender is paused or killed.
+    /// The process that runs a delivery task for each datagram in flight. It is separate from the sender, because a
+    /// datagram must still arrive if its sender is paused or killed.
     carrier: Option<Process>,
 }
 

@@ -130,7 +130,8 @@ impl Fabric {
         self.links[link].latency(default)
     }
 
-    /// Whether a segment without bytes that is sent now is lost or held back.
+    /// Decides whether an empty segment that is sent now fails to arrive, either because it is lost or because the link
+    /// is cut.
     pub fn drops_segment(&mut self, link: LinkId) -> bool {
         let default = self.default_params(link);
         let lost = self.links[link].loses(default);

@@ -7,7 +7,8 @@ use crate::{
     seed::{ChaCha8Rng, Rng as _, Seed},
 };
 
-/// The most losses in a row, after which a segment gets through. More would amount to a cut.
+/// The maximum number of times in a row that a segment is lost. The next retransmission always gets through, because
+/// more losses would have the same effect as a cut link.
 const LOSSES_MAX: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub struct LinkParams {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LinkStats {
     pub delayed: u64,
-    /// Segments that were lost because of faults, without those that `loss_ppm` explains.
+    /// The number of segments that were lost because of faults. The link's normal losses (`loss_ppm`) are not included.
     pub lost: u64,
     /// Bytes, acknowledgements and connects that a cut has delayed, and datagrams that it has dropped.
     pub held_back: u64,
@@ -38,7 +39,8 @@ pub struct LinkStats {
 const SNAPSHOT_REQUEST: &[u8] = b"POST /raft/snapshot ";
 /// Bits flip only after this offset, so that the request's head and the leader's message stay intact.
 const SNAPSHOT_DATA_OFFSET: u64 = 16 << 10;
-/// The probability of a flipped bit for each segment of a snapshot, until one has flipped.
+/// The probability that a segment of a snapshot gets a flipped bit, in parts per million. At most one bit is flipped in
+/// each snapshot.
 const CORRUPTED_PPM: u32 = 500_000;
 
 /// Invariant: `extra_latency`, `fault_loss_ppm` and `corrupting` are the sums over all current faults.
@@ -111,7 +113,7 @@ impl Link {
         true
     }
 
-    /// The latency of a segment without bytes.
+    /// The latency of a segment without payload.
     pub fn latency(&mut self, default: LinkParams) -> Duration {
         self.params.unwrap_or(default).latency.draw(&mut self.latency_rng) + self.extra_latency
     }

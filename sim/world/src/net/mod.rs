@@ -1,19 +1,20 @@
-//! The simulated network: byte streams between hosts, over links that can be slow, lossy or cut, each direction on its
-//! own.
+//! The simulated network: byte streams between hosts, over links that can be slow, lossy or cut. The two directions of
+//! a link fail independently.
 //!
 //! One [`SimNet`] is the whole network. Each process gets its own handle from [`SimNet::host`]. The handle returns
 //! errors after `kill`, `power_off` or the next call of `host`. A process that dies closes nothing: its streams stay
-//! half-open at the other end, until that end writes and gets a reset, or no response at all and times out. That is the
-//! harder case for members. The connections of a user's programs [are closed](SimStream::close_at_death), as in
+//! half-open at the other end, until that end writes and either gets a reset or times out. This is harder for members
+//! to handle than a clean close. The connections of a user's programs [are closed](SimStream::close_at_death), as in
 //! production.
 //!
 //! To a program the streams behave as TCP does on Linux (see `tcp(7)`):
 //! - A lost segment is retransmitted, and the segments behind it wait for it (head-of-line blocking).
 //! - Segments that a cut link holds back are retransmitted as on Linux, with longer and longer pauses. Once the link is
-//!   restored they arrive with the next retransmission, unless the connection has timed out. So it may stay silent for
-//!   up to two minutes.
-//! - Acknowledgements travel in the other direction. If only that one is cut, the writer times out. Until then its
-//!   bytes keep arriving. Linux sends fewer and fewer of them, but a member that can only send is worth a test.
+//!   restored they arrive with the next retransmission, unless the connection has timed out. So a connection may stay
+//!   silent for up to two minutes.
+//! - Acknowledgements travel in the other direction. If only that direction is cut, the writer's bytes keep arriving
+//!   until the writer times out. Linux would send less and less in this case. The simulator does not slow down, in
+//!   order to test members that can send but not receive.
 //! - An idle connection gets keepalive probes. So it ends some time after the other end has died, even if neither side
 //!   writes.
 //! - A writer blocks when the window is full. Bytes in flight and unread bytes both count.
@@ -81,7 +82,7 @@ pub struct NetParams {
     pub backlog: usize,
 }
 
-/// The defaults are Linux's times, and the ones that the daemon sets for its sockets.
+/// The defaults use Linux's timeouts, and the values that the daemon sets on its sockets.
 impl Default for NetParams {
     fn default() -> NetParams {
         let longest = Duration::from_secs(120);
@@ -184,7 +185,7 @@ impl NetObserver for () {
     fn net(&self, _: NetEvent) {}
 }
 
-/// The whole network. Clones are handles to the same one.
+/// The whole network. Clones refer to the same network.
 #[derive(Clone)]
 pub struct SimNet(Arc<Shared>);
 
@@ -217,7 +218,8 @@ impl SimNet {
         SimNet(Arc::new(Shared { time, observer, state }))
     }
 
-    /// The network for a new process on this machine, which is switched on if it was off. Ends an earlier process.
+    /// Returns a network handle for a new process on this machine. This switches the machine on if it was off, and ends
+    /// the machine's previous process.
     pub fn host(&self, ip: IpAddr) -> Arc<dyn Net> {
         self.host_with_timeout(ip, Duration::MAX)
     }
@@ -254,7 +256,7 @@ impl SimNet {
         self.0.with(|state| state.cut_link(from, to));
     }
 
-    /// Ends a cut. What it held back is sent again at the next retransmission.
+    /// Restores a cut link. Segments that the cut held back are sent with the next retransmission.
     pub fn restore_link(&self, from: IpAddr, to: IpAddr) {
         self.0.with(|state| state.restore_link(from, to));
     }
@@ -286,7 +288,7 @@ impl SimNet {
         self.on_link(from, to, |link| link.extra_latency = link.extra_latency.saturating_sub(extra));
     }
 
-    /// From now on this many more segments of a million are lost. Several faults add up.
+    /// Raises the link's loss rate by `ppm` segments per million. Several faults add up.
     pub fn add_loss(&self, from: IpAddr, to: IpAddr, ppm: u32) {
         self.on_link(from, to, |link| link.fault_loss_ppm += ppm);
     }
@@ -344,7 +346,7 @@ impl SimNet {
         self.0.with(|state| state.fabric.stats)
     }
 
-    /// The number of connections of which a process holds at least one end.
+    /// The number of connections for which at least one end is still held by a process.
     pub fn connections(&self) -> usize {
         self.0.with(|state| state.connections())
     }

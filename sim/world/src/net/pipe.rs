@@ -9,7 +9,7 @@ use super::{
     link::SnapshotDetector,
 };
 
-/// Something that one end has sent without getting an answer, and that the kernel therefore retransmits.
+/// A segment or keepalive probe that has not been acknowledged, and that the kernel therefore retransmits.
 #[derive(Clone, Copy)]
 pub struct Unanswered {
     pub since: Duration,
@@ -71,7 +71,7 @@ impl Pipe {
         }
     }
 
-    /// The backoff with which the writer retransmits a probe, or bytes.
+    /// Returns the writer's retransmission schedule: for keepalive probes if `is_probe` is set, and otherwise for data.
     pub fn backoff(&self, is_probe: bool, params: &NetParams) -> Backoff {
         let backoff = if is_probe { self.probe.unwrap_or(params.probe) } else { params.retransmission };
         if self.user_timeout.is_some() { Backoff { retries: u32::MAX - 1, ..backoff } } else { backoff }

@@ -63,7 +63,8 @@ impl ProcessNet {
             .with(|state| if state.fabric.is_alive(self.ip, self.epoch) { Ok(f(state)) } else { Err(process_dead()) })
     }
 
-    /// From now on, keeps the machine's datagrams for this process. Until then the machine refuses them.
+    /// Starts queueing the machine's incoming datagrams for this process. Before this call, the machine refuses
+    /// datagrams.
     pub fn accept_datagrams(&self) {
         let _ = self.if_alive(|state| state.datagrams.open(self.ip)); // A dead process has nothing to receive.
     }
@@ -84,7 +85,7 @@ impl ProcessNet {
         Ok(SimListener { shared: self.shared.clone(), address, listener })
     }
 
-    /// Like [`ProcessNet::connect_to`], from a port that the other end gets to see.
+    /// Like [`ProcessNet::connect_to`], but with `port` as the source port that the other end sees.
     pub async fn connect_from(&self, port: u16, address: (IpAddr, u16)) -> io::Result<SimStream> {
         let stream = self.connect_to(address).await?;
         self.shared.with(|state| state.conn(stream.conn).0.source_port = Some(port));
@@ -133,7 +134,8 @@ impl ProcessNet {
         }
     }
 
-    /// Makes one connection attempt, which is a segment there and one back. Returns `None` if either is lost or late.
+    /// Makes one connection attempt, which consists of a SYN and the response to it. Returns `None` if either segment
+    /// is lost or late.
     async fn try_connect(&self, address: (IpAddr, u16), deadline: Duration) -> io::Result<Option<SimStream>> {
         let (there, back) =
             self.if_alive(|state| (state.fabric.link(self.ip, address.0), state.fabric.link(address.0, self.ip)))?;
@@ -155,7 +157,7 @@ impl ProcessNet {
         Ok(Some(SimStream { shared: self.shared.clone(), conn, side: 0 }))
     }
 
-    /// Sends a segment without bytes. Returns whether it arrived in time.
+    /// Sends a segment without payload. Returns whether it arrived before `deadline`.
     async fn send_empty_segment(&self, link: LinkId, deadline: Duration) -> io::Result<bool> {
         let sent =
             |State { fabric, .. }: &mut State| (!fabric.drops_segment(link)).then(|| fabric.now + fabric.latency(link));

@@ -1,4 +1,5 @@
-//! What the sockets of guests need from the network: datagrams, ports, options, and waits for room or a failure.
+//! Tests the network features that the sockets of guest programs need: datagrams, ports, socket options, and waiting
+//! until a socket is writable or has failed.
 use std::{future::poll_fn, io::ErrorKind, net::SocketAddrV4};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -81,7 +82,8 @@ fn an_end_can_reset_when_it_is_dropped_or_killed() {
 
 #[test]
 fn a_user_timeout_ends_a_stream_unless_a_retransmission_gets_through_before() {
-    // The retransmissions come after 1.4 and 3 seconds. Without the option, the stream would end after 925 seconds.
+    // The retransmissions come after 1.4 and 3 seconds. Without `TCP_USER_TIMEOUT`, the stream would end after 925
+    // seconds.
     for (timeout_ms, cut_ms, fails) in [(2_000, 1_000, false), (2_000, 1_500, true), (2_000_000, 1_000_000, false)] {
         simulate(1, exact(), |test| async move {
             let (mut near, _far) = connect(&test).await;

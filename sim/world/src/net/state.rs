@@ -226,8 +226,8 @@ impl State {
         }
     }
 
-    /// Establishes the connection when the response reaches the connecting process. The listener gets its end one
-    /// latency later.
+    /// Establishes the connection when the response reaches the connecting process. The listener can accept the
+    /// connection after one more one-way delay, as when the final ACK of the handshake arrives.
     pub fn establish(&mut self, me: (IpAddr, u64), address: (IpAddr, u16), link: LinkId) -> Option<ConnIndex> {
         let ready = self.fabric.now + self.fabric.latency(link);
         let port = self.ports.get_mut(&address)?;

@@ -33,7 +33,7 @@ impl SimStream {
         })
     }
 
-    /// Is ready if a write would not have to wait.
+    /// Returns `Ready` if a write would not block.
     pub fn poll_writable(&self, cx: &Context<'_>) -> Poll<()> {
         self.shared.with(|state| {
             let (conn, fabric) = state.conn(self.conn);
@@ -41,7 +41,7 @@ impl SimStream {
         })
     }
 
-    /// Is ready once this end was reset or has timed out, even if the other end has shut down before.
+    /// Returns `Ready` once this end has been reset or has timed out, even if the other end had already shut down.
     pub fn poll_failure(&self, cx: &Context<'_>) -> Poll<io::Error> {
         self.shared.with(|state| {
             let (conn, fabric) = state.conn(self.conn);

@@ -1,7 +1,7 @@
 //! Compares a preview with the state machine at the same index. An error says how they differ.
 //!
-//! Readers use a preview outside the replica's steps. So this reads everything that the preview offers them, whether or
-//! not a client asks for it.
+//! Readers use a preview outside the replica's steps, where their reads cannot be observed. This module therefore reads
+//! everything that the preview can serve, whether or not a client asks for it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -27,7 +27,8 @@ pub fn write(previewed: &Answer, applied: AppliedEntry) -> Result<(), String> {
     same("the answer", previewed.result.clone().map(completed), applied.result.map(completed))
 }
 
-/// Compares all reads. `before` is the revision before the long command.
+/// Checks that all reads give the same result in `preview` and in `state`. `before` is the revision before the long
+/// command (the slow write that is being previewed).
 pub fn reads(preview: &Preview, state: &StateMachine, before: Revision) -> Result<(), String> {
     let view = preview.view(Action::Inspect).expect("the status of a member waits for no long command");
     status(&view, state)?;
@@ -38,7 +39,8 @@ pub fn reads(preview: &Preview, state: &StateMachine, before: Revision) -> Resul
     for record in [&view.store, &state.store].into_iter().flat_map(|store| store.history(Revision(before.0 + 1))) {
         changed.entry(record.key()).or_insert_with(|| BTreeSet::from([before])).insert(record.modified());
     }
-    // Read all keys: each changed key alone, the gap before it, and both together.
+    // Cover the whole key space. For each changed key, read the key alone, the range of unchanged keys before it, and
+    // that range together with the key.
     let now = BTreeSet::from([Revision(0)]);
     let mut start = Bytes::from_static(&[0]);
     for (key, revisions) in changed {
@@ -64,8 +66,8 @@ fn status(view: &StateMachine, state: &StateMachine) -> Result<(), String> {
     same("the image of users and roles", image::to_bytes(&view.auth), image::to_bytes(&state.auth))
 }
 
-/// Compares the leases. It is not an error if the preview denies a permission for a lease that the state machine
-/// grants, because after a denial the member checks the state machine, too.
+/// Compares the leases. The preview may deny access to a lease even though the state machine permits it, because after
+/// a denial the member checks the state machine, too.
 fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     let ids = |state: &StateMachine| Vec::from_iter(state.leases.iter().map(|(id, _)| id));
     if let Some(view) = preview.view(Action::ListLeases) {
@@ -96,7 +98,8 @@ pub fn views(preview: &Preview, range: &KeyRange) -> [Option<Arc<StateMachine>>;
         .map(|action| preview.view(action))
 }
 
-/// Compares the records of a range, if the preview offers it to any kind of read.
+/// Compares the records in `range` at each of the `revisions`. Does nothing if the preview cannot serve any kind of
+/// read of this range.
 fn keys(
     preview: &Preview,
     state: &StateMachine,
@@ -111,7 +114,8 @@ fn keys(
     })
 }
 
-/// The response as a client gets it. Which parts are deferred depends on an estimate, which may differ in a preview.
+/// Returns the response as a client would get it, with all deferred parts evaluated. Responses must be compared in this
+/// form, because the choice of parts to defer depends on an estimate that may differ in a preview.
 fn completed(response: Response) -> Response {
     match response {
         Response::DeferredTxn(txn) => completed(txn.answer()),
@@ -160,8 +164,8 @@ mod tests {
         state.apply(Index(state.applied().0 + 1), TERM, logged(state, command), true)
     }
 
-    /// The preview of one command, and the state machine after another. Both begin at revision 3, with the keys a and b
-    /// and an empty lease 1.
+    /// Returns a preview of the command `previewed`, and a state machine that has applied the command `applied`. Both
+    /// begin at revision 3, with the keys a and b and an empty lease 1.
     fn pair(changes: Vec<AuthChange>, previewed: Command, applied: Command) -> (Preview, StateMachine) {
         let mut state = StateMachine::default();
         let data = [Command::LeaseGrant { id: LeaseId(1), ttl: 9, ttl_min: None }, put("a", 0), put("b", 0)];

@@ -1,9 +1,11 @@
-//! Compares everything that a member answers from the preview of a long command with what its state machine answers. A
-//! difference ends the run.
+//! Checks that a member's answers from a preview match the answers of its state machine. A difference ends the run. A
+//! *long command* is a write that is so slow that another thread applies it, and a *preview* is the view from which the
+//! member answers other calls meanwhile (see `docs/internals/large-requests.md`).
 //!
-//! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of
-//! its state machine, the *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must
-//! equal the shadow's.
+//! The member's own state machine cannot be used for the comparison, because the member applies several entries in one
+//! step, and may crash before it applies the previewed ones. So a clone of the state machine, the *shadow*, applies
+//! each entry as soon as the entry has been previewed. When the member later applies the entry, its digest must equal
+//! the shadow's.
 //!
 //! A read or write of keys that the long command does not name must get its answer from the preview.
 //!
@@ -26,8 +28,8 @@ use detcd_node::driver::Step;
 
 pub struct PreviewCheck<R> {
     replica: R,
-    /// A clone of the member's state machine, which applies each entry as soon as the preview has. It exists from the
-    /// first previewed entry until the member's own state machine advances.
+    /// A clone of the member's state machine, which applies each entry as soon as the entry has been previewed. It
+    /// exists from the first previewed entry until the member's own state machine advances.
     shadow: Option<StateMachine>,
     /// The shadow's digests, for the entries that the member has not applied yet.
     digests: BTreeMap<Index, Digest>,
@@ -90,7 +92,7 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
         self.entries = before.filter_map(|before| Some((before, replica.committed_after(before)?))).collect();
     }
 
-    /// Brings the shadow to this index. Returns the result of that entry.
+    /// Applies entries to the shadow state machine up to index `last`, and returns the result of the last entry.
     fn apply_until(&mut self, last: Index) -> AppliedEntry {
         let replica: &Replica = self.replica.borrow();
         let shadow = self.shadow.get_or_insert_with(|| replica.state_machine().clone());

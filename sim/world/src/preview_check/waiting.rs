@@ -1,4 +1,5 @@
-//! Checks that a call waits for a long command only if the command names one of its keys.
+//! Checks that a call waits for a long command (a slow write that another thread applies) only if the command names one
+//! of the call's keys.
 use bytes::Bytes;
 use detcd_core::{
     long_work::Preview,

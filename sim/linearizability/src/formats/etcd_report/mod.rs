@@ -1,8 +1,8 @@
 //! The reports of etcd's robustness tests (`persistClientReports` in `tests/robustness/report`).
 //!
-//! A report is a folder with a folder `client-N` for each client. Its `operations.json` has an object for each
-//! operation, with the times of one clock. Its `watch.json` has the events of its watches. These are not checked, but
-//! they tell which write without an answer made which revision, and so lead the search to a linearization.
+//! A report is a folder with a subfolder `client-N` for each client. In each subfolder, `operations.json` lists the
+//! client's operations, all timed by the same clock, and `watch.json` lists the client's watch events. The watch events
+//! are not checked. They serve as hints for the search, because they show which revision an unanswered write created.
 mod records;
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use crate::{
     verdict::Verdict,
 };
 
-/// Takes the files of a report one by one, so that only one of them is in memory.
+/// A reader for one report. It takes the report's files one by one, so that only one file is in memory at a time.
 pub struct EtcdReport {
     history: HistoryBuilder<EtcdOp>,
     watched: BTreeSet<(Change, i64)>,
@@ -125,7 +125,8 @@ fn forget_unread_values(history: &mut History<EtcdOp>, hints: &[(Change, i64)]) 
     }
 }
 
-/// If the history may lack some writes, which could explain a violation in it, returns the reason to suspect that.
+/// Returns a reason to suspect that writes are missing from the history, if there is one. Missing writes could make a
+/// correct store appear to violate linearizability.
 fn why_incomplete(history: &History<EtcdOp>, is_one_file: bool) -> Option<&'static str> {
     let ops = || history.calls.iter().map(|call| &call.op);
     let may_write = |op: &&EtcdOp| matches!(op.request, Request::Txn { .. } | Request::Revoke(_));

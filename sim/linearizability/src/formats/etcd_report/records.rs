@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::models::etcd::{self, Action, Change, Condition, EtcdOp, Found, Reply, Request, Value};
 
-/// From this length on, an answer has only the hash of a value (`ToValueOrHash`).
+/// For a value of at least this many bytes, a recorded answer holds only the value's hash (`ToValueOrHash`).
 const HASHED_BYTES_MIN: usize = 20;
 
 /// Go writes an empty list as null.

@@ -1,4 +1,5 @@
-//! Finds an answer that is wrong in any order, without a search: its revisions contradict those of earlier answers.
+//! Finds, without a search, an answer whose revisions contradict those of earlier answers. No order of the operations
+//! can explain such an answer.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::op::{Change, EtcdOp, Key, Value};
@@ -31,7 +32,7 @@ pub fn impossible_answer(operations: &[&Operation<EtcdOp>]) -> Option<Impossible
 struct Known {
     /// The highest revision of an answer.
     revision: i64,
-    /// The revisions that writes with an answer have made.
+    /// The revisions that acknowledged writes have created.
     made: BTreeSet<i64>,
     /// The puts that were called.
     puts: BTreeSet<Change>,

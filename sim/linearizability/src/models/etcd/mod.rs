@@ -2,7 +2,8 @@
 //! versions, transactions, leases that do not expire, and compactions.
 //!
 //! All keys share the revision, so there are no partitions. The store is empty at first. As in etcd's model, the state
-//! has no past: of a read at an earlier revision, only the revision of the answer is checked.
+//! keeps no old versions. For a read at a past revision, the model therefore checks only the answer's revision, and not
+//! the returned keys.
 mod impossible;
 mod op;
 mod writers;
@@ -74,7 +75,8 @@ impl Etcd {
         }
     }
 
-    /// Executes a request. `None` if etcd would refuse it for a lease that does not exist.
+    /// Executes a request. Returns `None` if etcd would refuse the request because it names a lease that does not
+    /// exist.
     fn execute(&self, state: &mut EtcdState, request: &Request) -> Option<Reply> {
         let mut failed = false;
         let mut results = Vec::new();
@@ -146,8 +148,8 @@ impl Etcd {
         if let Request::Compact(revision) = request {
             return self.unexplained_compaction.is_some_and(|unexplained| unexplained <= *revision);
         }
-        // Only a request that changes keys is useful. A grant without an answer is not, because no client learns the
-        // lease's id. Nor is a revoke that deletes no key, because no answer needs a lease to be gone.
+        // Only a request that changes keys is useful. An unanswered grant is useless, because no client learns the
+        // lease's id. A revoke that deletes no key is also useless, because no answer depends on a lease being gone.
         let changes = state.changes(request);
         !changes.is_empty() && self.writers.allow(&changes, state.revision + 1)
     }

@@ -73,8 +73,8 @@ pub enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// An answer with its revision. `results` has one element for a range, one for each action of the executed branch
-    /// for a transaction, and none for a lease call.
+    /// An answer with its revision. For a range request, `results` has one element. For a transaction, it has one
+    /// element for each action of the executed branch. For a lease call, it is empty.
     At {
         revision: i64,
         failed: bool,

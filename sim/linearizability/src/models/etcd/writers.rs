@@ -1,8 +1,8 @@
 //! Works out from the answers of a history which write made each revision.
 //!
-//! A report may have hundreds of writes without an answer, and any of them could have made any revision. But an answer
-//! that shows a key with the revision of its last change has named the write of that revision. If the history is
-//! linearizable, such answers are right. So a search that obeys them loses no linearization.
+//! A report may have hundreds of unanswered writes, and any of them could have created any revision. But an answer that
+//! shows a key's value and mod revision reveals which write created that revision. If the history is linearizable, such
+//! answers are correct, so the search can skip all orders that contradict them without missing a linearization.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::op::{Change, EtcdOp};

@@ -26,7 +26,8 @@ impl Clocks {
         self.periods.push((event.at, drifts));
     }
 
-    /// The nanoseconds that this machine's clock counts between two times. 0 if `to` is the earlier one.
+    /// Returns how far this machine's clock advances between two simulated times, in nanoseconds. Returns 0 if `to` is
+    /// before `from`.
     pub fn own(&self, node: NodeNumber, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.get(node.0 - 1).copied())
     }
@@ -37,7 +38,7 @@ impl Clocks {
         self.count(from, to, |drifts| drifts.iter().copied().max())
     }
 
-    /// The fewest nanoseconds that members can count between two times.
+    /// Returns the shortest duration that members can measure between two times, in nanoseconds.
     pub fn shortest(&self, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.iter().copied().min())
     }

@@ -54,7 +54,7 @@ impl AddAssign for Counts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
     Violation(Box<Violation>),
-    /// The checker cannot go on, for this reason.
+    /// The checker cannot continue. The string gives the reason.
     Undecided(String),
 }
 

@@ -2,9 +2,9 @@
 //! each other.
 //!
 //! After a partition, a TCP connection stays silent until its next retransmission, or until the member replaces it.
-//! With default settings, that happens within [`SETTLED`] election timeouts. With a shorter election timeout the
-//! silence may last longer than that. A member that returns from a partition then counts as healthy later, by at most
-//! the difference.
+//! With default settings, that happens within [`SETTLED`] election timeouts. With a shorter election timeout, the
+//! silence may exceed that limit. The time from which a reconnected member counts as healthy is then postponed, by at
+//! most the excess.
 use std::collections::BTreeMap;
 
 use detcd_history::{

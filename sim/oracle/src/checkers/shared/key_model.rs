@@ -1,4 +1,4 @@
-//! The sequential model of one key, for the search in `crate::linearizability`.
+//! The sequential model of one key, for the search in `detcd_linearizability`.
 //!
 //! A key has no value, or a value and its version. The model has no revisions, so that a wrong revision cannot mislead
 //! the checker that uses it.

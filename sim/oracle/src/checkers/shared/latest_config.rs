@@ -72,9 +72,9 @@ impl LatestConfig {
         self.removed.get(&self.members[node]).copied()
     }
 
-    /// Whether `error` is a learner's rejection of a request, from a member that was a learner at some time after
-    /// `since`. A promoted member still counts as a learner if it has not learned of its promotion and the network
-    /// delays its peers' messages.
+    /// Whether `error` is the error with which learners reject requests, and the member on `node` was a learner at some
+    /// time after `since`. A promoted member still counts as a learner if network delays may have kept it from learning
+    /// of its promotion.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);

@@ -1,4 +1,5 @@
-//! Replays the applied log on the model of the store: at which index each client's write took effect, and its answer.
+//! Replays the applied log on the model of the store. This yields the index at which each client's write took effect,
+//! and the correct answer to the write.
 //!
 //! A node reports which request id it proposes for which call, so a client's write can be found in the log by that id.
 //! The replay advances when the first node applies an entry, even if it does so only in a preview (see

@@ -61,7 +61,7 @@ impl RecoveredLog {
         self.before as usize + self.entries.len()
     }
 
-    /// Whether a disk with this log and hard state would give this result when it is read.
+    /// Whether a member would recover `self` from a disk that holds `log` and `hard_state`.
     fn matches(&self, log: &[EntryDigest], hard_state: HardState) -> bool {
         let pairs = || log[self.before as usize..].iter().zip(&self.entries);
         let is_same = |(digest, (term, hash)): (&EntryDigest, &(u64, u64))| {
@@ -73,7 +73,7 @@ impl RecoveredLog {
 
 /// One member's log. The entry of index 1 is at position 0.
 ///
-/// Invariant: `durable` with all `pending` writes applied is `memory`.
+/// Invariant: applying all `pending` writes to `durable` gives `memory`.
 #[derive(Debug, Default)]
 pub struct MemberLog {
     pub memory: Vec<EntryDigest>,
@@ -227,7 +227,7 @@ fn apply(write: PendingWrite, log: &mut Vec<EntryDigest>, hard_state: &mut HardS
     }
 }
 
-/// Puts an entry at its index, as the last one.
+/// Stores an entry at `index`, and drops all later entries.
 fn put(log: &mut Vec<EntryDigest>, index: u64, entry: EntryDigest) {
     log.resize(index as usize - 1, EntryDigest::UNKNOWN);
     log.push(entry);

@@ -9,7 +9,8 @@ pub struct OwnView {
     /// The voters, according to the entries that the member has applied.
     pub voters: Vec<MemberId>,
     pub leads_in: Option<u64>,
-    /// The last entry that each member has acknowledged to this one during its term as leader.
+    /// While this member is leader, the highest index that each other member has acknowledged to it in the current
+    /// term.
     acknowledged: BTreeMap<MemberId, u64>,
 }
 

@@ -3,7 +3,7 @@ use std::ops::{Index, IndexMut};
 
 use detcd_history::NodeNumber;
 
-/// One value for each node. A node that was not written to has the default value.
+/// One value for each node. A node whose value was never set has the default value.
 #[derive(Debug)]
 pub struct PerNode<T> {
     /// The values, with the value of node 1 at position 0.

@@ -1,4 +1,4 @@
-//! Tests the rules of access control that no injected bug breaks.
+//! Tests the `access` checker on the rules that are not already exercised by a deliberately injected bug.
 use detcd_history::{
     Answer, Auth, Body, Event, Identity, KeyValue, Keys, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped,
     TimeToLive, Token, Watch, Watched, WatchedEvent, WatcherId,
@@ -78,7 +78,7 @@ fn a_call_has_failed_if_its_client_must_log_in_again_and_again() {
     assert!(!holds("failed_calls", (1..=4).map(refused).collect()));
 }
 
-/// The events in which the member that does not lag enables access control, with the first three log entries.
+/// Returns the events in which the up-to-date member enables access control, using the first three log entries.
 pub(super) fn enabling() -> Vec<Event> {
     let requests = [Auth::AddUser(ROOT.into(), "a".into()), Auth::GrantRole(ROOT.into(), ROOT.into()), Auth::Enable];
     let write = |(index, request)| {
@@ -93,7 +93,7 @@ pub(super) fn enabling() -> Vec<Event> {
     [has_a_past].into_iter().chain((1..).zip(requests).flat_map(write)).collect()
 }
 
-/// The events in which root logs in at the member that does not lag, and disables access control with the fourth log
+/// Returns the events in which root logs in at the up-to-date member and disables access control, using the fourth log
 /// entry.
 fn disabling() -> Vec<Event> {
     let login = OpId::new(1, 1);
@@ -115,7 +115,7 @@ pub(super) fn applied(node: NodeNumber, index: u64) -> Event {
     Event::Node { node, event }
 }
 
-/// Whether this checker accepts the events. No other checker gets them, because the others need a whole history.
+/// Whether this checker accepts the events. The other checkers are not run, because they need a complete history.
 fn holds(checker: &str, events: Vec<Event>) -> bool {
     let mut chosen = all(&CheckerConfig { has_users: true, failed_calls_max: Some(0), ..CONFIG });
     chosen.retain(|(name, _)| *name == checker);

@@ -197,7 +197,7 @@ fn a_log_that_contradicts_itself_breaks_strict_serializability() {
         }
         true
     });
-    // A write is acknowledged with the index of another one.
+    // A write is acknowledged with the index of a different write.
     breaks(STRICT, |history| {
         let acknowledged = |event: &NodeEvent| matches!(event, NodeEvent::Acknowledged { .. }).then_some(());
         let (at, ..) = history.nodes(acknowledged).next().expect("there are some");

@@ -1,4 +1,4 @@
-//! A small model of a correct cluster. It makes the correct histories.
+//! A small model of a correct cluster. It generates the correct histories that the checker tests start from.
 //!
 //! The members replicate a log, write it to slow disks, and elect leaders. They are killed, isolated and restarted. All
 //! times and faults are random, and follow from a seed. Where a protocol would be complicated, the model uses its
@@ -251,7 +251,8 @@ impl World {
         self.apply(at);
     }
 
-    /// Appends entries to a member's log after the first `first` ones, and writes them to its disk.
+    /// Keeps the first `first` entries of a member's log, appends `entries` after them, and writes the new entries to
+    /// the member's disk.
     fn append(&mut self, at: usize, first: usize, entries: Vec<Entry>) {
         self.members[at].log.truncate(first);
         for entry in &entries {

@@ -1,4 +1,4 @@
-//! Tests with clusters whose members stop or refuse to start, as the scenario expects or not.
+//! Tests with members that stop or refuse to start, both when the scenario expects this and when it does not.
 use detcd_history::{
     Answer, Body, Event, ExitKind, Keys, Lease, Nanos, NodeNumber, OpId, Outcome, Phase, Put, Range, Request, Stamped,
     node::{Index, MemberId, NodeEvent},

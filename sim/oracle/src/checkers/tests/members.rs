@@ -166,8 +166,8 @@ fn a_learner_that_stands_for_election_breaks_membership() {
             voters.retain(|voter| *voter != leader);
             learners.push(leader);
         });
-        // The test applies only if the leader is the last of the three members, because only then is this a change of a
-        // single member.
+        // The test applies only if the leader is the last of the three members. Otherwise the conf change would affect
+        // more than one member.
         leader == MemberId(id(2))
     });
 }

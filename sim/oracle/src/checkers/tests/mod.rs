@@ -137,7 +137,8 @@ fn no_checker_claims_to_have_checked_an_empty_history() {
 }
 
 /// Tests that the change makes `checker` report a violation. The checkers in `also` may do so, too, but no others.
-/// `change` returns false if it does not fit the history. It must fit at least one.
+/// `change` is tried on each correct history, and returns false if it cannot be applied there. It must apply to at
+/// least one history.
 #[track_caller]
 fn breaks_both(checker: &str, also: &[&str], change: impl Fn(&mut History) -> bool) {
     let mut applicable = 0;

@@ -336,7 +336,7 @@ fn logs_that_differ_break_log_matching() {
     });
 }
 
-/// Makes a member append, at the end of the run, a different entry at the index of its last one.
+/// Makes a member overwrite its last log entry with a different entry at the end of the run.
 fn append_at_end(history: &mut History, node: NodeNumber, change: impl Fn(&mut Term, &mut u64)) -> bool {
     let appended = |event: &NodeEvent| match event {
         NodeEvent::Appended { index, term, hash } => Some((*index, *term, *hash)),
@@ -414,7 +414,7 @@ fn logs_that_change_break_log_matching() {
     });
 }
 
-/// Makes the leader apply, after some entry, a conf change to these voters.
+/// Inserts an event in which the leader applies a conf change that sets the voters to `voters`.
 fn change_voters(history: &mut History, voters: impl IntoIterator<Item = u64>) -> bool {
     let applied = |event: &NodeEvent| match event {
         NodeEvent::Applied { index, .. } if index.0 == 20 => Some(*index),

@@ -157,7 +157,7 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     // The leader transfers its leadership.
     after(&[received("timeout_now", 13, 1)], &hears, "");
     after(&[received("timeout_now", 13, 0)], &hears, "no vote");
-    // The vote request of a leader transfer's target arrives together with the target's next request, a pre-vote for a
+    // Two requests from the target of a leader transfer arrive together: its vote request, and a pre-vote request for a
     // later term.
     let asked_again = [received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
     after(&[received("timeout_now", 13, 1)], &[&hears[..3], &asked_again].concat(), "");

@@ -294,7 +294,8 @@ impl World {
         self.hop(Act::Return { op: number, outcome });
     }
 
-    /// A member applies the entry of a call. If it received the call, it answers the client.
+    /// Handles a member applying a call's log entry. If this member is the one that received the call, it answers the
+    /// client.
     pub fn applied(&mut self, at: usize, index: usize, number: u64, request: RequestId) {
         let Some(op) = self.open_call(number) else { return };
         if op.at != at || op.id != request.0 {

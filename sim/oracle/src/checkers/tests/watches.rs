@@ -257,7 +257,8 @@ fn a_watch_may_end_while_the_network_delays_its_connection() {
     let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds { .. });
     let verdicts = ended(NO_ANSWER, late(0, 60_000));
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
-    // These are no excuse: a delay of another watcher's connection, a delay that is over, and a different reason.
+    // The end of the watch is not excused if the delay affects another watcher's connection, if the delay is already
+    // over, or if the watch ends for a different reason.
     for verdicts in
         [ended(NO_ANSWER, late(1, 60_000)), ended(NO_ANSWER, late(0, 1)), ended("the stream ended", late(0, 60_000))]
     {

@@ -1,5 +1,5 @@
-//! Crash points: a power loss right before or right after a chosen step of the disk, with a chosen outcome. With these
-//! a test can try every crash of a process, one after the other.
+//! Crash points: a power loss right before or right after a chosen step of the disk, with a chosen outcome. They let a
+//! test try every possible crash of a process in turn.
 //!
 //! A step is an operation that changes the medium: a write, a resize, an allocation, a sync, a create, a rename, a
 //! remove. Each disk numbers its steps from 1, in the order in which they take effect. Steps that fail count too, and a
@@ -82,7 +82,7 @@ impl SimDisk {
         })
     }
 
-    /// The first file with a matching path that could lose its name or a part of its content in a power loss.
+    /// Returns the first unsynced item (a new name, a length or a sector) of any file whose path matches.
     pub fn first_unsynced(&self, path: impl Fn(&str) -> bool) -> Option<Unsynced> {
         self.0.with(|state, now| {
             state.complete_due(now);

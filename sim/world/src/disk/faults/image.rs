@@ -11,7 +11,7 @@ use crate::disk::{
     tree::{Entry, FileId, Listing, Tree},
 };
 
-/// Everything durable on a disk. Images and disks share the bytes that none of them has changed.
+/// Everything durable on a disk. The data is shared copy-on-write between images and disks.
 #[derive(Clone, Default)]
 pub struct Image(Arc<Durable>);
 

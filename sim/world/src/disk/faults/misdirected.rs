@@ -5,8 +5,8 @@
 //! same file. The intended place keeps its old bytes, but the file's length grows as intended.
 //!
 //! The wrong place is chosen where it does the most harm: on sectors with data if there are any. It is never on sectors
-//! with pending writes, because those would be overwritten again. If there is no suitable place, the write goes to the
-//! intended one, and the fault applies to the next write.
+//! with pending writes, because those would be overwritten again. If there is no suitable place, the write is not
+//! misdirected, and the fault applies to the next write.
 use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;

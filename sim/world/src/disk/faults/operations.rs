@@ -1,4 +1,4 @@
-//! Faults of single operations: I/O errors, syncs without effect, slow and stalled operations, and less space.
+//! Faults of single operations: I/O errors, syncs without effect, slow and stalled operations, and reduced capacity.
 //!
 //! - A failed sync writes nothing, and later syncs do not write that data either, although they return `Ok`. Linux
 //!   behaves like this, too: a caller that simply repeats the fsync loses data. See `content.rs`.
@@ -89,7 +89,8 @@ impl SimDisk {
         })
     }
 
-    /// Syncs that are called from now on take `factor` times as long, and `extra` more. Several faults add up.
+    /// Slows down all syncs that are called from now on, by multiplying their duration by `factor` and adding `extra`.
+    /// Several faults add up.
     pub fn slow_sync(&self, factor: u32, extra: Duration) -> FaultId {
         self.add(|state| {
             let id = state.faults.next_id();
@@ -143,7 +144,7 @@ impl SimDisk {
         self.0.with(|state, now| state.stall(until.max(state.faults.stalled_until), now));
     }
 
-    /// Ends the current stall, and those that it overlaps.
+    /// Ends all stalls that are currently in force.
     pub fn end_stall(&self) {
         self.0.with(|state, now| state.stall(Duration::ZERO, now));
     }

@@ -1,7 +1,7 @@
 //! Decides the fate of the operations in flight when a process is killed or a machine loses power.
 //!
-//! Both tear writes. A kill keeps the first pages of a write. A power loss keeps any of the unsynced sectors: see
-//! `Content::lose_power`.
+//! Both kinds of failure can cause torn writes. A kill keeps the first pages of a write. A power loss keeps any of the
+//! unsynced sectors: see `Content::lose_power`.
 use std::{collections::VecDeque, mem, time::Duration};
 
 use crate::{
@@ -80,8 +80,8 @@ impl DiskState {
     }
 
     /// Ends the process. For each queue, `done` gets the number of operations in flight and returns how many of them
-    /// still take effect. None is acknowledged, and all locks are released. Returns the first operation of each file
-    /// that does not take effect.
+    /// still take effect. No operation is acknowledged, and all locks are released. For each file, returns the first
+    /// operation that did not take effect.
     pub fn end_process(&mut self, mut done: impl FnMut(usize) -> usize) -> Vec<(FileId, FileOp)> {
         let mut cut_off = Vec::new();
         self.epoch += 1;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{extents::Extents, sparse::Sparse};
 
-/// The unit in which a disk writes, in bytes. A power loss never leaves a part of a sector's write.
+/// The unit in which a disk writes, in bytes. Writing one sector is atomic, even in a power loss.
 pub const SECTOR: u64 = 512;
 /// The unit in which the file system allocates space, in bytes.
 pub const BLOCK: u64 = 4 << 10;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 /// Invariants: no range is empty, and no two ranges overlap or touch. `count` is the number of elements.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extents {
-    /// The end of each range by its start.
+    /// Maps the start of each range to its end.
     ranges: BTreeMap<u64, u64>,
     count: u64,
 }

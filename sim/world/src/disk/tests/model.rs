@@ -147,8 +147,8 @@ impl ModelFile {
         assert!(self.seen() == seen);
     }
 
-    /// The sector's content after a power loss that keeps its first `writes` writes, and keeps the changes of the
-    /// file's length from the first `lengths` events.
+    /// Returns the sector's content after a power loss. The first `writes` writes to the sector survive, and so do the
+    /// changes of the file's length within the first `lengths` events.
     fn sector(&self, sector: usize, mut writes: usize, lengths: usize) -> Vec<u8> {
         let start = sector * S;
         let mut bytes = vec![0; S];

@@ -53,7 +53,7 @@ struct Endpoint {
     has_handle: bool,
     scheduled_failure: Option<ScheduledFailure>,
     reader: Option<Waker>,
-    /// The time for which `reader` has a timer.
+    /// The time at which a timer is set to wake `reader`.
     timer_at: Option<Duration>,
     writer: Option<Waker>,
     socket: Socket,
@@ -191,7 +191,7 @@ impl Conn {
         }
     }
 
-    /// Acknowledges to this side what the other side has read.
+    /// Delivers the acknowledgement for the bytes that `side` has sent and the other side has read.
     fn acknowledge(&mut self, side: Side) {
         let pipe = &mut self.pipes[side];
         if pipe.read_unacked > 0 {
@@ -258,7 +258,7 @@ impl Conn {
         self.close_end(side, fabric);
     }
 
-    /// Like [`Conn::close`], although a process still has the handle.
+    /// Like [`Conn::close`], but the process keeps its handle to this end.
     pub fn close_end(&mut self, side: Side, fabric: &mut Fabric) {
         self.apply_due_failures(fabric);
         if self.ends[side].state != EndState::Open {
@@ -356,8 +356,8 @@ impl Conn {
             }
             return;
         };
-        // An end that its process has closed does not count as gone for a keepalive probe, because the kernel still
-        // answers probes for it.
+        // If the other end has been closed by its process, the kernel still answers keepalive probes for it. So a
+        // closed end counts as gone for data, but not for probes.
         let gone = !(is_open || is_closed && waiting.is_probe);
         let is_planned = waiting.until != NEVER;
         if is_planned || fabric.is_cut(pipe.link) || (gone && !fabric.is_powered(self.ends[1 - side].host)) {
@@ -392,7 +392,7 @@ impl Conn {
         self.schedule_reader(1 - side, fabric);
     }
 
-    /// Applies the answers and the scheduled failures that are due.
+    /// Applies the acknowledgements that have arrived by now, and the scheduled failures that are due.
     fn apply_due_failures(&mut self, fabric: &mut Fabric) {
         for side in [0, 1] {
             if self.pipes[side].unanswered.take_if(|unanswered| unanswered.until <= fabric.now).is_some() {
@@ -504,7 +504,7 @@ impl Conn {
         self.schedule_failure(side, at, io::ErrorKind::ConnectionReset, fabric);
     }
 
-    /// Records that what this side sends gets no answer any more, so that the connection times out unless contact is
+    /// Records that this side's segments are no longer acknowledged, so that the connection times out unless contact is
     /// restored. If `is_idle` is set, the side's kernel sends only keepalive probes.
     fn lose_contact(&mut self, side: Side, is_idle: bool, fabric: &mut Fabric) {
         if self.has_failed(side) || (is_idle && !self.is_open(side)) {

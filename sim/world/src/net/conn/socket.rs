@@ -1,4 +1,5 @@
-//! What a socket offers besides reading and writing: its options, and waits for room or for a failure.
+//! Socket operations other than reading and writing: setting options, and waiting until the socket is writable or has
+//! failed.
 use std::{
     io,
     task::{Poll, Waker},
@@ -13,7 +14,7 @@ pub struct Socket {
     pub resets_at_close: bool,
     /// The task that waits for this end to fail.
     pub watcher: Option<Waker>,
-    /// The time for which `watcher` has a timer.
+    /// The time at which a timer is set to wake `watcher`.
     timer_at: Option<Duration>,
 }
 
@@ -22,7 +23,7 @@ impl Conn {
         self.ends[side].socket.resets_at_close = resets;
     }
 
-    /// Sets the timeout, which also applies to what is already waiting for an answer.
+    /// Sets `TCP_USER_TIMEOUT`. The new value also applies to segments that are already waiting for an acknowledgement.
     pub fn set_user_timeout(&mut self, side: Side, timeout: Option<Duration>, fabric: &mut Fabric) {
         self.apply_due_failures(fabric);
         self.pipes[side].user_timeout = timeout;
@@ -52,7 +53,8 @@ impl Conn {
         self.apply_due_failures(fabric);
         match self.ends[side].state {
             EndState::Open => {}
-            // This network answers even a FIN to a closed end with a reset, which Linux does not do.
+            // Unlike Linux, this network sends a reset in response to a FIN for a closed end. After an orderly
+            // shutdown, that reset is not reported as a failure.
             EndState::Failed(_) if self.has_ended_in_order(side) => return Poll::Pending,
             EndState::Failed(kind) => return Poll::Ready(kind.into()),
             EndState::Closed | EndState::ProcessDead => return Poll::Ready(process_dead()),
@@ -66,7 +68,7 @@ impl Conn {
         Poll::Pending
     }
 
-    /// Whether both sides have shut down, and the other one has read all that this one wrote.
+    /// Whether both sides have shut down, and the peer has read everything that `side` wrote.
     fn has_ended_in_order(&self, side: Side) -> bool {
         let has_fin = self.pipes[1 - side].queue.back().is_some_and(|last| last.fin);
         has_fin && self.pipes[side].is_shut_down && self.pipes[side].unread == 0

@@ -47,7 +47,7 @@ impl Story {
         self.now
     }
 
-    /// Adds a message from each of these members, which arrives.
+    /// Adds the events for sending and receiving one message from each member in `from` to the member `to`.
     pub fn messages(self, from: &[u64], to: u64, kind: &'static str, index: u64) -> Story {
         let index = Index(index);
         from.iter().fold(self, |story, from| {
