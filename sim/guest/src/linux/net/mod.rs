@@ -117,10 +117,9 @@ impl Network {
             (AF_INET | AF_INET6, SOCK_STREAM | SOCK_DGRAM, libc::IPPROTO_TCP | libc::IPPROTO_UDP) => {
                 Err(Errno(libc::EPROTONOSUPPORT))
             }
-            // Many kernels lack Multipath TCP and auditing, so programs that try them do without.
-            (AF_INET | AF_INET6, SOCK_STREAM, libc::IPPROTO_MPTCP) | (AF_NETLINK, _, libc::NETLINK_AUDIT) => {
-                Err(Errno(libc::EPROTONOSUPPORT))
-            }
+            // Many kernels lack Multipath TCP, auditing and `sock_diag(7)`, so programs that try them do without.
+            (AF_INET | AF_INET6, SOCK_STREAM, libc::IPPROTO_MPTCP)
+            | (AF_NETLINK, _, libc::NETLINK_AUDIT | libc::NETLINK_SOCK_DIAG) => Err(Errno(libc::EPROTONOSUPPORT)),
             (AF_INET | AF_INET6, SOCK_RAW, _) | (libc::AF_PACKET, ..) => Err(Refused(libc::EPERM)),
             (AF_INET | AF_INET6 | AF_UNIX | AF_NETLINK, ..) => Err(Refused(libc::EPROTONOSUPPORT)),
             _ => Err(Refused(libc::EAFNOSUPPORT)),

@@ -146,7 +146,7 @@ impl Socket {
     }
 
     /// Returns the number of the state in Linux's `tcp_states.h`.
-    fn tcp_state(&self) -> u8 {
+    pub(super) fn tcp_state(&self) -> u8 {
         match *self.link.borrow() {
             Link::Local(_) | Link::Remote(_) if self.state.has_fin.get() => 8,
             Link::Local(_) | Link::Remote(_) => 1,

@@ -56,6 +56,28 @@ impl Network {
         Some(sockets.swap_remove(usize::from(from.port()) % sockets.len()))
     }
 
+    /// Lists the bound sockets of this family and type, as `/proc/net/tcp` does (see `proc_pid_net(5)`).
+    pub fn list_sockets(&self, family: i32, kind: i32) -> String {
+        let hex = |name: Name| {
+            let bytes = name.encode(family);
+            let ip = if family == libc::AF_INET { &bytes[4..8] } else { &bytes[8..24] };
+            let words: Vec<_> =
+                ip.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_le_bytes(*word))).collect();
+            format!("{}:{:02X}{:02X}", words.concat(), bytes[2], bytes[3])
+        };
+        let mut text =
+            "sl local_address rem_address st tx_queue rx_queue tr tm->when retrnsmt uid timeout inode\n".to_owned();
+        let bound = self.bound.borrow();
+        let sockets = bound.values().flatten().filter_map(Weak::upgrade);
+        for (row, socket) in sockets.filter(|socket| socket.family == family && socket.kind == kind).enumerate() {
+            let [local, peer] = [socket.local(), socket.last_peer().unwrap_or(Name::unbound(family))].map(hex);
+            let state = socket.tcp_state();
+            let uid = socket.state.owner.get().uid;
+            text += &format!("{row:4}: {local} {peer} {state:02X} 00000000:00000000 00:00000000 00000000 {uid} 0 0\n");
+        }
+        text
+    }
+
     fn free_port(&self, kind: i32) -> Answer<u16> {
         let mut ports = EPHEMERAL.map(|_| EPHEMERAL.start + (self.count() % EPHEMERAL.len() as u64) as u16);
         ports.find(|port| !self.bound.borrow().contains_key(&Port::Ip(kind, *port))).ok_or(Errno(libc::EADDRINUSE))

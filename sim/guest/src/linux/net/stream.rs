@@ -140,7 +140,7 @@ impl Socket {
         let Some(peer) = self.local_peer() else {
             // The first write to a closed TCP socket succeeds, and is answered with a reset.
             self.fail(libc::ECONNRESET);
-            return Ok(packet.bytes.len());
+            return Ok(packet.bytes.len().min(self.buffer_bytes(libc::SO_SNDBUF)));
         };
         let room = peer.room_for(self);
         ensure(room > 0, libc::EAGAIN)?;

@@ -77,9 +77,13 @@ const FIXED: &[(&str, &str)] = &[
 
 type Text = fn(&Kernel) -> String;
 
-const COMPUTED: [(&str, Text); 8] = [
+const COMPUTED: [(&str, Text); 12] = [
     ("/proc/cpuinfo", |_| (0..CORES).map(core).collect()),
     ("/proc/meminfo", |_| memory()),
+    ("/proc/net/tcp", |kernel| kernel.network.list_sockets(libc::AF_INET, libc::SOCK_STREAM)),
+    ("/proc/net/tcp6", |kernel| kernel.network.list_sockets(libc::AF_INET6, libc::SOCK_STREAM)),
+    ("/proc/net/udp", |kernel| kernel.network.list_sockets(libc::AF_INET, libc::SOCK_DGRAM)),
+    ("/proc/net/udp6", |kernel| kernel.network.list_sockets(libc::AF_INET6, libc::SOCK_DGRAM)),
     ("/proc/stat", statistics),
     ("/proc/sys/kernel/hostname", |kernel| format!("{}\n", kernel.machine.name())),
     ("/proc/sys/kernel/random/boot_id", |kernel| uuid(kernel, 0)),
