@@ -340,14 +340,14 @@ impl Metrics {
         self.render_numbers(&mut out);
         let fsyncs = "Measures how long the fsyncs of the WAL take.";
         self.fsync.render("etcd_disk_wal_fsync_duration_seconds", fsyncs, &mut out);
-        let commits = "Equals `etcd_disk_wal_fsync_duration_seconds`, because the WAL is the only file that \
-                       clients wait for. In etcd they also wait for commits of the backend.";
+        let commits = "Equals `etcd_disk_wal_fsync_duration_seconds`, because the WAL is the only file that clients \
+                       wait for. In etcd, clients also wait for commits of the backend.";
         self.fsync.render("etcd_disk_backend_commit_duration_seconds", commits, &mut out);
         self.cluster.lock().render(member, &mut out);
         traffic::render(member, &self.peers.lock(), &mut out);
-        let steps = "Measures the steps of the main thread, during which all requests wait. Most take less than 5 ms, \
-                     but large values and transactions take longer. With `--metrics=extensive` it counts only CPU \
-                     time, without the time spent waiting for a CPU.";
+        let steps = "Measures how long the main thread's steps take. All requests wait during a step. Most steps take \
+                     less than 5 ms, but large values and transactions take longer. With `--metrics=extensive` the \
+                     histogram counts only CPU time, without the time spent waiting for a CPU.";
         self.driver_steps.render("detcd_driver_step_seconds", steps, &mut out);
         self.calls.render(self.is_extensive, &mut out);
         self.operations.render(&mut out);
@@ -401,7 +401,7 @@ impl Metrics {
         let checks = self.checks.lock();
         let labels = |[kind, name]: &[&str; 2]| format!("name=\"{name}\",type=\"{kind}\"");
         let last = checks.iter().map(|(check, checked)| (labels(check), u64::from(checked.is_good)));
-        let help = "Is 1 for each check of `/livez` or `/readyz` that passed the last time, and otherwise 0.";
+        let help = "Is 1 for each check of `/livez` or `/readyz` that passed when it last ran, and otherwise 0.";
         metric("etcd_server_healthcheck", GAUGE, help, last.collect());
         let counts = checks.iter().flat_map(|(check, checked)| {
             let counts =
@@ -432,7 +432,12 @@ fn render_process_stats(out: &mut String, process_stats: ProcessStats) {
         metric(name, "gauge", "Shows how many file descriptors the process has open.", process_stats.open_files as f64);
     }
     for name in ["process_max_fds", "os_fd_limit"] {
-        metric(name, "gauge", "Shows how many file descriptors the process may open.", process_stats.files_max as f64);
+        metric(
+            name,
+            "gauge",
+            "Shows how many file descriptors the process is allowed to open.",
+            process_stats.files_max as f64,
+        );
     }
     let help = "Counts the CPU time that the process has used.";
     metric("process_cpu_seconds_total", "counter", help, process_stats.cpu_seconds);

@@ -39,9 +39,9 @@ impl Metrics {
         number(out, "etcd_server_heartbeat_send_failures_total", COUNTER, help, &self.late_heartbeats);
         let help = "Is 1 while a snapshot from the leader is replacing this member's data, and otherwise 0.";
         number(out, "etcd_server_snapshot_apply_in_progress_total", GAUGE, help, &self.is_installing);
-        let help = "Counts the learners that this member has promoted as the leader.";
+        let help = "Counts the learners that this member has promoted while it was the leader.";
         number(out, "etcd_server_learner_promote_successes", COUNTER, help, &self.promoted_learners);
-        let help = "Counts the steps of the main thread that took more than 100 ms. All requests wait during a step.";
+        let help = "Counts how often a step of the main thread took more than 100 ms. All requests wait during a step.";
         number(out, "etcd_server_slow_apply_total", COUNTER, help, &self.slow_steps);
         let help = "Shows how many peers have an open stream of Raft messages to this member.";
         number(out, "detcd_peers_connected", GAUGE, help, &self.peers_connected);
@@ -77,7 +77,7 @@ impl Metrics {
         number(out, "etcd_debugging_mvcc_current_revision", GAUGE, help, &self.revision);
         let help = "Shows the revision of the last compaction, or -1 if there was none.";
         number(out, "etcd_debugging_mvcc_compact_revision", GAUGE, help, &self.compacted);
-        let help = "Shows the size of all keys, their history and the leases, which counts against the quota.";
+        let help = "Shows the size of all keys, their history and the leases. This size counts against the quota.";
         number(out, "etcd_mvcc_db_total_size_in_bytes", GAUGE, help, &self.store_bytes);
         let help = "Equals `etcd_mvcc_db_total_size_in_bytes`, because detcd's data does not fragment.";
         number(out, "etcd_mvcc_db_total_size_in_use_in_bytes", GAUGE, help, &self.store_bytes);
@@ -87,7 +87,7 @@ impl Metrics {
         number(out, "etcd_debugging_mvcc_keys_total", GAUGE, help, &self.keys);
         let help = "Counts the puts that this member has applied, whichever member the client called.";
         number(out, "etcd_mvcc_put_total", COUNTER, help, &self.puts);
-        let help = "Counts the deletions of keys that this member has applied, whichever member the client called.";
+        let help = "Counts the key deletions that this member has applied, whichever member the client called.";
         number(out, "etcd_mvcc_delete_total", COUNTER, help, &self.deletes);
         let help = "Counts the range reads that this member has served, including those in read-only transactions.";
         number(out, "etcd_mvcc_range_total", COUNTER, help, &self.ranges);

@@ -108,9 +108,9 @@ pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut
     counter("etcd_network_peer_sent_bytes_total", "To", help, |traffic| &traffic.sent_bytes);
     let help = "Counts the bytes received from a peer.";
     counter("etcd_network_peer_received_bytes_total", "From", help, |traffic| &traffic.received_bytes);
-    let help = "Counts the Raft messages for a peer that were dropped instead of sent.";
+    let help = "Counts the Raft messages that were dropped instead of being sent to a peer.";
     counter("etcd_network_peer_sent_failures_total", "To", help, |traffic| &traffic.sent_failures);
-    let help = "Counts the messages from a peer that could not be decoded.";
+    let help = "Counts the undecodable messages received from a peer.";
     counter("etcd_network_peer_received_failures_total", "From", help, |traffic| &traffic.received_failures);
     render_snapshots(peers, "send", "To", |traffic| &traffic.sent_snapshots, out);
     render_snapshots(peers, "receive", "From", |traffic| &traffic.received_snapshots, out);
@@ -137,9 +137,9 @@ fn render_snapshots(
             let _ = writeln!(out, "{name}{{{label}=\"{id}\"}} {}", value(snapshots(traffic)).load(Relaxed));
         }
     };
-    let help = format!("Counts the snapshot transfers {way} a peer that succeeded.");
+    let help = format!("Counts the successful snapshot transfers {way} a peer.");
     number("success", "counter", help, |snapshots| &snapshots.delivered);
-    let help = format!("Counts the snapshot transfers {way} a peer that failed.");
+    let help = format!("Counts the failed snapshot transfers {way} a peer.");
     number("failures", "counter", help, |snapshots| &snapshots.failed);
     let help = format!("Shows how many snapshot transfers {way} a peer are in progress.");
     number("inflights_total", "gauge", help, |snapshots| &snapshots.in_progress);

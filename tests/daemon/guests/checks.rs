@@ -84,7 +84,7 @@ fn the_cause_has_the_last_lines_of_both_programs() {
 fn a_program_ends_only_as_it_may() {
     let run = |step, fields| Scenario::of_steps(&["print bye", step], fields).run();
     run("exit 0", "").expect(1, &["a ends with exit code 0, and must not end", "| bye"]);
-    run("exit 3", "on_exit = 'stay'").expect(1, &["a ends with exit code 3, and may end with [0]"]);
+    run("exit 3", "on_exit = 'stay'").expect(1, &["a ends with exit code 3, but exit_codes allows only [0]"]);
     run("abort", "on_exit = 'restart'").expect(1, &["a ends with SIGABRT"]);
     let stop = "[[faults]]\nkind = 'stop'\non = 'a'\nat_ms = [4_000]\nduration_ms = 500";
     Scenario::of_steps(&["abort-at-term", "sleep 99000"], stop).run().expect(1, &["a ends with SIGABRT"]);

@@ -34,7 +34,7 @@ impl Fault for ClockDrift {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "The clock gains this many microseconds a second. A negative number makes it slow.";
+        let doc = "The clock gains this many microseconds a second. A negative number makes the clock run slow.";
         fields.span("ppm", doc, -500_000..=500_000, &mut self.ppm);
     }
 

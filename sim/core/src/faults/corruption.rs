@@ -100,7 +100,7 @@ impl Fault for LatentSectorErrors {
 
     fn description(&self) -> &'static str {
         "Some sectors become unreadable until they are written again. The machine restarts halfway through the fault, \
-         so that the member reads them."
+         so that the member reads those sectors."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -163,13 +163,13 @@ impl Fault for DiskRollback {
     }
 
     fn description(&self) -> &'static str {
-        "The machine restarts with its disk as it was when the fault began, as if it were restored from a disk \
-         snapshot."
+        "The machine restarts with its disk as it was when the fault began, as if the disk had been restored from a \
+         disk snapshot."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         let doc = "If true, the member also restarts right after the fault begins. Its peers can then tell that the \
-                   old disk is out of date, so the member must refuse to run on it.";
+                   old disk is out of date, so the member must refuse to run on that disk.";
         fields.flag("restarts", doc, &mut self.restarts);
     }
 

@@ -59,7 +59,7 @@ impl Fault for SlowFsync {
     }
 
     fn description(&self) -> &'static str {
-        "Each fsync takes longer than usual. With `stalled`, the disk hangs completely instead."
+        "Each fsync takes longer than usual. With `stalled = true`, the disk hangs completely instead."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -189,7 +189,7 @@ impl Fault for OneIoError {
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.choice("io", IO_DOC, &IO, &mut self.io);
         visit_files(fields, &mut self.files);
-        let doc = "This many operations of the kind in `io` succeed before the one that fails.";
+        let doc = "This many operations of the kind named in `io` succeed before the one that fails.";
         fields.span("after", doc, 0..=1_000_000, &mut self.after);
     }
 

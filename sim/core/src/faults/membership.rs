@@ -59,8 +59,8 @@ impl Fault for ReplaceMember {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         visit_arrival(fields, &mut self.arrival);
-        let doc = "If true, the removed member is started once more on its old data before the new one is added. It \
-                   must refuse to run.";
+        let doc = "If true, the removed member is started once more on its old data before the new one is added. The \
+                   removed member must refuse to run.";
         fields.flag("keep_data", doc, &mut self.keep_data);
     }
 
@@ -130,7 +130,7 @@ impl Fault for AddMember {
     }
 
     fn description(&self) -> &'static str {
-        "A member is added on a spare machine. It is removed again three quarters of the way through the fault."
+        "A member is added on a spare machine. The member is removed again three quarters of the way through the fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -169,8 +169,8 @@ impl Fault for AddWithoutStart {
     }
 
     fn description(&self) -> &'static str {
-        "A member is added for a spare machine, but its process is never started. It is removed again three quarters \
-         of the way through the fault."
+        "A member is added for a spare machine, but its process is never started. The member is removed again three \
+         quarters of the way through the fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -288,8 +288,8 @@ impl Fault for UpdatePeerUrls {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "If true, the member restarts and listens only on the second URL. It moves back before that URL is \
-                   removed.";
+        let doc = "If true, the member restarts and listens only on the second URL. It moves back to the first URL \
+                   before the second is removed.";
         fields.flag("moves", doc, &mut self.moves);
     }
 
@@ -403,7 +403,7 @@ impl Fault for RivalOperators {
     }
 
     fn description(&self) -> &'static str {
-        "All members are asked at the same time to change their own peer URLs, repeatedly until the fault ends. The \
+        "All members are asked at the same time to change their own peer URLs. This repeats until the fault ends. The \
          cluster must make these changes one after another. It does not matter which member `on` names."
     }
 
@@ -518,7 +518,7 @@ impl Fault for RefusedRemoval {
 
     fn description(&self) -> &'static str {
         "Other members are stopped until only a quorum is left running. The cluster is then asked to remove the \
-         target, and must refuse because that would cost it the quorum."
+         target, and must refuse because the removal would break the quorum."
     }
 
     fn properties(&self) -> Properties {

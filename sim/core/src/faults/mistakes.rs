@@ -20,7 +20,7 @@ impl Fault for Reprovision {
 
     fn description(&self) -> &'static str {
         "The machine restarts with an empty disk and the flags with which the cluster was bootstrapped. The member \
-         must notice that and stop."
+         must notice the mistake and stop."
     }
 
     fn properties(&self) -> Properties {
@@ -50,7 +50,8 @@ impl Fault for ForeignDirectory {
     }
 
     fn description(&self) -> &'static str {
-        "The machine restarts with a copy of another member's data directory. The member must notice that and stop."
+        "The machine restarts with a copy of another member's data directory. The member must notice the mistake and \
+         stop."
     }
 
     fn properties(&self) -> Properties {

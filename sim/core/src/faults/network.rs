@@ -140,7 +140,7 @@ impl Fault for ResetConnections {
     }
 
     fn description(&self) -> &'static str {
-        "The target's TCP connections are reset when the fault begins, and again after each `period_ms`."
+        "The target's TCP connections are reset when the fault begins, and again at the interval set in `period_ms`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -174,8 +174,8 @@ impl Fault for HalfOpen {
     }
 
     fn description(&self) -> &'static str {
-        "The target's TCP connections fail on its own side, and the other side is not told. This happens when the \
-         fault begins, and again after each `period_ms`."
+        "The target's TCP connections fail on the target's side, and the other side is not told. This happens when the \
+         fault begins, and again at the interval set in `period_ms`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -249,7 +249,8 @@ impl Fault for Loss {
 
     fn description(&self) -> &'static str {
         "Some of the TCP segments that the target sends or receives are lost, and have to be sent again. The same \
-         share of UDP datagrams is lost for good. This packet loss adds to `network.loss_percent`."
+         share of UDP datagrams is lost for good. This packet loss is in addition to the loss set in \
+         `network.loss_percent`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -22,8 +22,9 @@ pub fn lasting() -> Vec<Box<dyn Fault>> {
     vec![Box::new(Kill::default()), Box::new(Pause::default())]
 }
 
-const PROCESS_DOC: &str = "If the target is a program, this regular expression makes the fault hit only one of its \
-    processes. The seed picks one whose command line matches. If there is none, the fault has no effect.";
+const PROCESS_DOC: &str = "If the target is a program, this regular expression makes the fault hit only one of the \
+    program's processes. The seed picks a process whose command line matches. If there is none, the fault has no \
+    effect.";
 const DISABLING: Properties = Properties { disables_target: true, ..Properties::OF_ANY_MACHINE };
 
 #[derive(Debug, Clone)]
@@ -38,8 +39,8 @@ impl Fault for PowerLoss {
     }
 
     fn description(&self) -> &'static str {
-        "The machine loses power, and with it the data that was not synced. It boots again when the fault ends. A \
-         program's files lose nothing."
+        "The machine loses power, and data that was not synced is lost. The machine boots again when the fault ends. A \
+         program's files keep all their data, even if it was not synced."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -106,8 +107,8 @@ impl Fault for Kill {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "The process gets SIGKILL, and only the program itself can replace it. If it is the program's \
-                   first process, the fault hits the whole program.";
+        let doc = "The process gets SIGKILL, and only the program itself can replace it. If the chosen process is the \
+                   program's first process, the fault hits the whole program.";
         fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
     }
 
@@ -158,8 +159,9 @@ impl Fault for Stop {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "The process gets SIGTERM, and SIGKILL if it still runs when the fault ends. Only the program itself \
-                   can replace it. If it is the program's first process, the fault hits the whole program.";
+        let doc = "The process gets SIGTERM. If it still runs when the fault ends, it gets SIGKILL. Only the program \
+                   itself can replace it. If the chosen process is the program's first process, the fault hits the \
+                   whole program.";
         fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
     }
 
@@ -228,7 +230,8 @@ impl Fault for Pause {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "The process gets SIGSTOP, and SIGCONT when the fault ends. The other processes keep running.";
+        let doc = "The process gets SIGSTOP when the fault begins, and SIGCONT when the fault ends. The other \
+                   processes keep running.";
         fields.pattern("process", &format!("{PROCESS_DOC} {doc}"), &mut self.process);
     }
 

@@ -31,7 +31,7 @@ impl Fault for Repair {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         let doc = "If true, other members are stopped right after the repair is ordered, so that too few are left to \
-                   confirm the data. They start again halfway through the fault.";
+                   confirm the data. The stopped members start again halfway through the fault.";
         fields.flag("without_quorum", doc, &mut self.without_quorum);
     }
 

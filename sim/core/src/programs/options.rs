@@ -54,9 +54,10 @@ const COMMAND_DOC: &str = "This list has the program's binary, followed by its a
     a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
     replaced in the arguments:\n\n\
     - `{endpoints}` becomes the client URLs of the members (`http://10.0.0.1:2379,...`), which serve gRPC and JSON.\n\
-    - `{name}` becomes the host name of the machine, and `{address}` its IP address.\n\
+    - `{name}` becomes the host name of the machine, and `{address}` becomes its IP address.\n\
     - `{number}` becomes the number of the machine, counted from 1.\n\
-    - `{folder}` becomes the absolute path of the scenario's folder, also in the path of the binary.";
+    - `{folder}` becomes the absolute path of the scenario's folder. This placeholder also works in the path of the \
+    binary.";
 
 impl ProgramOptions {
     /// Creates the options for one instance that starts at once and must not exit.
@@ -91,19 +92,19 @@ impl ProgramOptions {
                 r#"expected the program and its arguments, such as ["./worker", "--etcd", "{endpoints}"]"#,
             );
         }
-        let doc = "The program gets these environment variables, whose values may have the same placeholders as \
+        let doc = "The program gets these environment variables, whose values can contain the same placeholders as \
                    `command`. `DETCD_ENDPOINTS` and `DETCD_NAME` are always set. Nothing is inherited from your shell.";
         let env = fields.named_texts("env", doc);
         if env.keys().any(|name| name.is_empty() || name.contains('=')) {
             fields.wrong("env", "expected names of variables, without =");
         }
         let doc = "These files and folders, such as the program's script, are copied into its working directory \
-                   `/machine`. The paths are relative to the scenario's folder. The directory keeps its contents when \
-                   the program restarts. A copy keeps only the last part of its path. With `{name}` or `{number}` in a \
-                   path, as in `conf/{name}/app.yaml`, each machine gets its own file.";
+                   `/machine`. The paths are relative to the scenario's folder. The working directory keeps its \
+                   contents when the program restarts. A copy keeps only the last part of its path. With `{name}` or \
+                   `{number}` in a path, as in `conf/{name}/app.yaml`, each machine gets its own file.";
         let files = fields.texts("files", doc).unwrap_or_default();
-        let doc = "The program runs as this user of its simulated machine, whoever runs the simulator. `guest` is an \
-                   ordinary user with the id 1000. `root` has no further permissions on your computer.";
+        let doc = "The program runs as this user of its simulated machine, no matter who runs the simulator. `guest` \
+                   is an ordinary user with the id 1000. `root` has no further permissions on your computer.";
         let user = fields.choice("user", doc, &USERS, User::Guest);
         let doc = "This many machines each run one copy of the program.";
         let count = fields.number("count", doc, 1..=COUNT_MAX, 1);
@@ -112,12 +113,12 @@ impl ProgramOptions {
         let start_ms = fields.span("start_ms", doc, 0..=DAY_MS, Some(START_MS));
         let exit_doc = "This says what happens if the program exits by itself.\n\n\
                         - `fail`: The run fails.\n\
-                        - `restart`: The program starts again after `restart_ms`.\n\
+                        - `restart`: The program starts again after the delay set in `restart_ms`.\n\
                         - `stay`: The program stays down.\n\
-                        - `done`: The program stays down, and the run fails unless it has exited by the end.";
+                        - `done`: The program stays down, and the run fails unless the program has exited by the end.";
         let on_exit = fields.choice("on_exit", exit_doc, &ON_EXIT, OnExit::Fail);
-        let doc = "The program may exit with these codes, by default only with 0. If it ends in any other way, the \
-                   run fails. This field needs an `on_exit` other than `fail`.";
+        let doc = "The program is allowed to exit with these codes. By default only 0 is allowed. If the program ends \
+                   in any other way, the run fails. To use this field, set `on_exit` to a value other than `fail`.";
         let exit_codes = fields.numbers("exit_codes", doc).unwrap_or(vec![0]);
         if on_exit == OnExit::Fail && fields.is_set("exit_codes") {
             fields.wrong("exit_codes", "on_exit = fail allows no exit at all; set on_exit to restart, stay or done");

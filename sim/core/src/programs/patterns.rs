@@ -52,8 +52,8 @@ const KINDS: [(&str, &str); 6] = [
 impl Pattern {
     /// Reads the scenario's `checks`. `programs` are the names of the scenario's programs and of their instances.
     pub fn read_all(fields: &mut Fields, programs: &[String]) -> Vec<Pattern> {
-        let doc = "Each entry checks the lines that programs print on standard output or standard error, using \
-                   regular expressions. That way you can check a program by its own log, without changing it. \
+        let doc = "Each entry uses regular expressions to check the lines that programs print on standard output or \
+                   standard error. That way you can check a program by its own log, without changing it. \
                    Alternatively, a program can print marks that start with `@detcd`, which need no entry here.";
         fields.tables("checks", doc, KINDS.len(), |fields| Pattern::read(fields, programs)).concat()
     }

@@ -12,22 +12,23 @@ use crate::{fields::Fields, monitor::target::NODES_MAX};
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 
 const NODES_DOC: &str = "The cluster starts with this many members. Their machines are called `n1`, `n2` and so on.";
-const SPARES_DOC: &str = "This many further machines start without a member. Faults such as `add_member` need one. \
-    There can be at most seven machines in all.";
+const SPARES_DOC: &str = "This many further machines start without a member. Faults such as `add_member` need a spare \
+    machine. There can be at most seven machines in all.";
 const HEARTBEAT_DOC: &str = "The leader sends heartbeats at this interval, as with `--heartbeat-interval`.";
 const ELECTION_DOC: &str = "A member that hears from no leader for at least this long starts an election, as with \
                             `--election-timeout`. The value must be at least five times `heartbeat_ms`.";
 const SEGMENT_DOC: &str = "A member starts a new WAL segment when the current one has reached this size.";
 const CHECKPOINT_DOC: &str = "A member writes a checkpoint once its WAL has grown by this many bytes since the last \
-                              one. The growth must also exceed a quarter of the last checkpoint's size. A checkpoint \
-                              is a snapshot of the member's state on its own disk.";
+                              checkpoint. The growth must also exceed a quarter of the last checkpoint's size. A \
+                              checkpoint is a snapshot of the member's state on its own disk.";
 const LIMITS_DOC: &str = "This table lowers the internal limits and timeouts of the members, so that a short run with \
-    little data reaches them. Each default is the value of a real server, and also the maximum. With shorter queues, \
-    clients may get the error \"too many requests\".";
+    little data reaches those limits. Each default is the value of a real server, and also the maximum. With shorter \
+    queues, clients might get the error \"too many requests\".";
 const REQUEST_DOC: &str = "Members reject a write that is larger than this, as with `--max-request-bytes`.";
-const KEPT_DOC: &str = "A member keeps this many obsolete WAL segments on disk, and as many obsolete snapshots.";
+const KEPT_DOC: &str = "A member keeps this many obsolete WAL segments on disk, and the same number of obsolete \
+                        snapshots.";
 const LONG_READS_DOC: &str =
-    "A member reads up to this many large ranges at the same time on background threads. Further ones wait.";
+    "A member reads up to this many large ranges at the same time on background threads. Further large reads wait.";
 const PROGRESS_DOC: &str = "A watch that asks for progress notifications gets them at this interval.";
 const TURN_DOC: &str = "A member handles requests and messages in batches, and one batch takes this long on average. \
                         Whatever arrives in the meantime waits, and forms the next batch.";
@@ -36,16 +37,16 @@ const COMPUTATION_DOC: &str = "A large write or read takes this long on a backgr
 const UPKEEP_DOC: &str = "This table turns on maintenance that members do by themselves: automatic compaction, \
     corruption checks, repair and the quota.";
 const MONITORED_DOC: &str = "If true, each member has a separate port for metrics, exports extensive metrics, \
-    restricts the hosts and origins that browsers may use, and writes a checkpoint after 200 entries at the latest.";
+    restricts the hosts and origins that browsers can use, and writes a checkpoint after 200 entries at the latest.";
 const JWT_DOC: &str = "If true, members issue JWTs instead of simple tokens when a user logs in.";
 const PRE_VOTE_DOC: &str = "If true, a member asks for pre-votes before it starts an election, as with `--pre-vote`.";
 const LEARNERS_DOC: &str = "The cluster accepts up to this many learners at a time, as with `--max-learners`.";
-const VARY_FLAGS_DOC: &str = "If true, the members get different flags, and new ones at each restart. The seed \
-    chooses the values of `--max-learners`, `--snapshot-count`, `--max-wals`, `--max-snapshots`, \
-    `--max-request-bytes`, `--quota-backend-bytes`, `--bcrypt-cost` and `--metrics`, and whether leases have \
-    checkpoints. If `pre_vote` is false, it then applies to only some of the members.";
-const RECORDED_DOC: &str = "Each member has a flight recorder with this much memory, or none if this is 0. The run \
-    fails unless the replay of each recording ends in the same state as the member.";
+const VARY_FLAGS_DOC: &str = "If true, the members get different flags, and new ones at each restart. The seed chooses \
+    the values of `--max-learners`, `--snapshot-count`, `--max-wals`, `--max-snapshots`, `--max-request-bytes`, \
+    `--quota-backend-bytes`, `--bcrypt-cost` and `--metrics`, and whether leases have checkpoints. If `pre_vote` is \
+    false, pre-vote is turned off on only some of the members.";
+const RECORDED_DOC: &str = "Each member has a flight recorder with this much memory. The value 0 turns the recorder \
+    off. The run fails unless the replay of each recording ends in the same state as the member.";
 
 impl Cluster {
     pub(super) fn read(fields: &mut Fields) -> Cluster {
@@ -121,7 +122,7 @@ impl Clock {
         let doc = "The clock of each member gains or loses up to this many microseconds a second.";
         let drift_ppm_max = fields.number("drift_ppm_max", doc, 0..=100_000, 100);
         let doc = "The wall clocks of programs start at this Unix time. The default is in September 2026. Set a later \
-                   time if a program uses certificates that were not valid yet then.";
+                   time if a program uses certificates that only become valid after that date.";
         Clock { drift_ppm_max, epoch_s: fields.number("epoch_s", doc, 0..=4_000_000_000, EPOCH.as_secs()) }
     }
 }

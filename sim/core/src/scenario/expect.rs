@@ -56,7 +56,7 @@ impl Expect {
         let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
         let doc = "The cluster must acknowledge at least this many calls in the whole run. The default is a third of \
                    the calls that the clients make, or 1 in a scenario with programs. Only a scenario with programs \
-                   may set it to 0, for programs that never call the cluster.";
+                   can set it to 0, which suits programs that never call the cluster.";
         let acknowledged_min =
             fields.optional_number("acknowledged_min", doc, 0..=COUNT_MAX, None).unwrap_or((operations / 3).max(1));
         if operations > 0 && acknowledged_min == 0 {
@@ -67,8 +67,8 @@ impl Expect {
             fields.wrong("acknowledged_min", expected);
         }
         let doc = "The cluster must acknowledge at least this many calls while a fault is active or the cluster \
-                   recovers from one. The cluster counts as recovering until one election timeout after the first \
-                   write that succeeds after the fault.\n\n\
+                   recovers from one. After a fault, the cluster counts as recovering until a write succeeds, and then \
+                   for one more election timeout.\n\n\
                    The default is a sixtieth of the calls that the clients make. If all faults have `at_ms`, the \
                    default is at most a tenth of the calls made during those faults. It is 0 if the scenario has \
                    programs, has no faults, or has only trials.";
@@ -78,7 +78,7 @@ impl Expect {
             fields.wrong("under_fault_min", "the scenario has no faults; expected 0");
         }
         let doc = "Each fault with one of these names must have an effect at least once. For example, a partition has \
-                   an effect if it holds back traffic. By default all faults must have one.";
+                   an effect if it holds back traffic. By default all faults must have an effect.";
         let must_take_effect = fields.texts("must_take_effect", doc);
         for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
             let some = if faults.is_empty() { "expected nothing".into() } else { spelling::advice(name, &faults) };
@@ -107,7 +107,8 @@ impl Expect {
     fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
         let doc = "This is how the run must end. `stops` and `refuses` need a fault with `keep_quorum = false`.\n\n\
                    - `converges`: The cluster recovers.\n\
-                   - `stops`: The cluster loses its quorum because disks fail, and recovers once they work again.\n\
+                   - `stops`: The cluster loses its quorum because disks fail, and recovers once the disks work \
+                   again.\n\
                    - `refuses`: The cluster loses its quorum for good, because members refuse to start from damaged \
                    disks.";
         let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
@@ -138,8 +139,8 @@ fn under_fault_default(faults: &[FaultEntry], operations: u64, run_ms: u64) -> u
 
 impl Bounds {
     pub(super) fn read(fields: &mut Fields, recovery_phase_ms: u64) -> Bounds {
-        let doc = "The cluster must recover within this time after the last fault has ended. The default is \
-                   `recovery_phase_ms`, which is also the maximum.";
+        let doc = "The cluster must recover within this time after the last fault has ended. The default is the value \
+                   of `recovery_phase_ms`, which is also the maximum.";
         let recovery_ms = fields.optional_number("recovery_ms", doc, 1..=DAY_MS, None).unwrap_or(recovery_phase_ms);
         if recovery_ms > recovery_phase_ms {
             fields.wrong("recovery_ms", format!("expected at most recovery_phase_ms = {recovery_phase_ms}"));
@@ -150,7 +151,8 @@ impl Bounds {
             recovery_ms,
             latency_ms: fields.number("latency_ms", doc, 1..=DAY_MS, LATENCY_MS),
             failed_calls: {
-                let doc = "At most this many calls may fail or get no answer. By default there is no limit.";
+                let doc = "The run fails if more than this many calls fail or get no answer. By default there is no \
+                           limit.";
                 fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
             },
         }

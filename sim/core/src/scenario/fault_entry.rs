@@ -77,17 +77,18 @@ impl FaultEntry {
         let doc = "The kind says what happens to the target.";
         let kind = fields.variant("kind", doc, &variants)?;
         let mut fault = kinds.swap_remove(kind);
-        let name_doc = "Reports and `expect.must_take_effect` call the fault by this name. The default is its kind. \
-                        Names must be unique, so you need this field if two faults have the same kind.";
+        let name_doc = "Reports and `expect.must_take_effect` call the fault by this name. The default is the fault's \
+                        kind. Names must be unique, so you need this field if two faults have the same kind.";
         let name = fields.text("name", name_doc, false);
-        let target_doc = "This is the target of the fault. A role is looked up each time the fault is injected.\n\n\
+        let target_doc = "This is the target of the fault. A role such as `leader` is resolved to a member each time \
+             the fault is injected.\n\n\
              - `leader` is the current leader, `follower` is a random other member, and `any` is a random member.\n\
              - `n1` to `n7` name the member on that machine.\n\
-             - `learner` is a member that another fault has added or replaced, until it is promoted.\n\
+             - `learner` is a member that another fault has added or replaced, and that is not yet promoted.\n\
              - `rolling` is one member after another, a different one each time. `all` is every member at the same \
              time.\n\
-             - `spare` is one of the `cluster.spares` machines without a member. Only faults that add a member accept \
-             this target, and for them it is the default.\n\
+             - `spare` is a machine without a member. `cluster.spares` sets the number of such machines. Only faults \
+             that add a member accept this target, and for them it is the default.\n\
              - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
              a particular machine.";
         let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
@@ -102,9 +103,9 @@ impl FaultEntry {
         if world == World::Full && fault.effect().is_some_and(|effect| !effect.is_in_full_world()) {
             fields.wrong("kind", "only the fast world has this fault; expected another one");
         }
-        let quorum_doc = "If true, the fault waits as long as it would cost the cluster its quorum, taking the other \
-                          active faults into account. A fault also waits while it has no target, for example while \
-                          there is no leader. If the time for the injection runs out meanwhile, the fault is not \
+        let quorum_doc = "If true, the fault is delayed while it would cost the cluster its quorum, taking the other \
+                          active faults into account. A fault is also delayed while it has no target, for example \
+                          while there is no leader. If the time for the injection runs out meanwhile, the fault is not \
                           injected. Set this to false to take the quorum away on purpose.";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         match program {
@@ -132,23 +133,23 @@ impl FaultEntry {
 impl Timing {
     fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64) -> Timing {
         let every_doc = "The fault is injected once in each interval of this length, at a random time that the seed \
-                         decides. The interval must be longer than `duration_ms`.";
+                         decides. The interval must be longer than the fault's `duration_ms`.";
         let every_ms = fields.optional_number("every_ms", every_doc, 1..=DAY_MS, None);
         let doc =
             "With `every_ms` or `when`, the fault is not injected before this time, counted from the start of the run.";
         let from_ms = fields.number("from_ms", doc, 0..=DAY_MS, 0);
         let until_doc = "With `every_ms` or `when`, the fault is not injected after this time, counted from the start \
-                         of the run. The default is `run_ms`, which is also the maximum.";
+                         of the run. The default is the value of `run_ms`, which is also the maximum.";
         let until_ms = fields.optional_number("until_ms", until_doc, 0..=DAY_MS, None).unwrap_or(run_ms);
         let at_doc = "The fault is injected at exactly these times, counted from the start of the run. The times must \
-                      be in ascending order, with room for `duration_ms` between them. The last injection must end by \
-                      `run_ms`.";
+                      be in ascending order, and far enough apart for each injection to end before the next begins. \
+                      The last injection must end within the time set in `run_ms`.";
         let at_ms = fields.numbers("at_ms", at_doc);
         let when_doc = "The fault is injected at the moment of an event on a member. The format is `[before|after] \
                         EVENT [COUNT] [after EVENT]`, for example `before fsync 2 after conf_change_appended`.";
         let when = fields.text("when", when_doc, false);
-        let by_doc = "This is the member on which the event in `when` must happen. Set it if the fault should hit a \
-                      different member. By default the event must happen on the target itself.";
+        let by_doc = "This is the member on which the event in `when` must happen. Set this field if the fault should \
+                      hit a different member. By default the event must happen on the target itself.";
         let by = fields.choice("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None);
         let doc = "With `when`, the fault is injected up to this many times. Each injection waits for the event again.";
         let times = fields.number("times", doc, 1..=1_000, 1);

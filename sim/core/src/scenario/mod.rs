@@ -196,14 +196,15 @@ const CLAIM_DOC: &str =
     "The claim says what must hold in every run. Reports and lists show it on one line, so keep it to a sentence.";
 const FOUND_DOC: &str = "The simulator writes this table into a repro file, to record the failure that the file \
     repeats. You do not need it in a scenario of your own.";
-const SWARM_DOC: &str = "If true, the seed chooses the cluster, the workload and the faults at random (swarm \
-    testing). The file may then set only `claim` and `world`. `--dry-run` prints what a seed chooses.";
+const SWARM_DOC: &str = "If true, the seed chooses the cluster, the workload and the faults at random (swarm testing). \
+    The file must then set no other fields except `claim` and `world`. `--dry-run` prints what a seed chooses.";
 const RUN_DOC: &str = "Faults are injected during this much simulated time. The recovery phase follows.";
-const RECOVERY_DOC: &str = "After `run_ms` all faults end, and the cluster has this much simulated time to recover. \
-    It must be at least five times `cluster.election_ms`.";
+const RECOVERY_DOC: &str = "When the time set in `run_ms` is over, all faults end, and the cluster has this much \
+    simulated time to recover. The value must be at least five times `cluster.election_ms`.";
 const RECOVERS_DOC: &str = "With `all`, every member works again in the recovery phase. With `quorum`, a random \
-                            minority stays broken, so the other members have to serve without it. Each client then \
-                            returns to the machine that it called first. `quorum` needs at least three members.";
+                            minority stays broken, so the other members have to serve without that minority. Each \
+                            client then returns to the machine that it called first. `quorum` needs at least three \
+                            members.";
 const CLUSTER_DOC: &str = "This table sets the size of the cluster and the configuration of its members.";
 const NETWORK_DOC: &str = "This table describes the network while no fault is active. Latency and loss apply to the \
     links between members. The defaults for TCP are those of Linux and of the detcd server.";
@@ -213,9 +214,9 @@ const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, wh
     with `programs` has no such clients, and cannot have this table.";
 const EXPECT_DOC: &str = "A run in which nothing happened proves nothing, so this table says what must happen. A run \
                           with too few calls, faults or events is undecided, and its report says what to change.";
-const BOUNDS_DOC: &str = "This table limits how slow the cluster may be, and a run that exceeds a bound fails. With \
-    slow links or disks, raise the bounds and `cluster.election_ms`. A scenario with `programs` cannot have this \
-    table.";
+const BOUNDS_DOC: &str = "This table limits how slow the cluster is allowed to be, and a run that exceeds a bound \
+    fails. With slow links or disks, raise the bounds and `cluster.election_ms`. A scenario with `programs` cannot \
+    have this table.";
 
 /// The fields that a swarm generates at random.
 const DRAWN: [&str; 13] = [
@@ -422,7 +423,7 @@ impl Found {
     /// Reads the table `found`. Some of its fields are required if `has_found`, which says that the file has this
     /// table.
     fn read(fields: &mut Fields, has_found: bool) -> Found {
-        let doc = "The failing run had this seed. Commands use it unless you give `--seed`.";
+        let doc = "The failing run had this seed. Commands use this seed unless you give `--seed`.";
         let seed = fields.number("seed", doc, 0..=i64::MAX as u64, 1);
         let interleaving_doc = "The failing run had this order of tasks, as `--interleaving` sets it.";
         let interleaving = fields.number("interleaving", interleaving_doc, 0..=COUNT_MAX, 0);

@@ -37,8 +37,8 @@ impl Network {
         let has_own = fields.is_set("clients");
         let clients = fields.table("clients", doc, |fields| Link::read(fields, nodes));
         let (retransmission, connect, probe) = Network::read_times(fields);
-        let doc = "This share of the messages between members arrives twice, the second time up to three election \
-                   timeouts later. Only the fast world supports this.";
+        let doc = "This share of the messages between members arrives twice. The second copy arrives up to three \
+                   election timeouts later. Only the fast world supports this.";
         let doubled_ppm = fields.percent("doubled_percent", doc, 50, 0);
         Network { retransmission, connect, probe, doubled_ppm, nodes, clients: if has_own { clients } else { nodes } }
     }

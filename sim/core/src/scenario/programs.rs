@@ -26,8 +26,9 @@ pub struct ProgramList {
 impl ProgramList {
     pub(super) fn read(fields: &mut Fields, run_ms: u64) -> ProgramList {
         let mut names: Vec<String> = Vec::new();
-        let doc = "Each entry runs an unchanged binary of yours on simulated machines beside the cluster, which it \
-                   reaches as `n1:2379`, `n2:2379` and so on. Programs take the place of the simulator's own clients.";
+        let doc = "Each entry runs an unchanged binary of yours on simulated machines beside the cluster. The program \
+                   reaches the members at `n1:2379`, `n2:2379` and so on. Programs take the place of the simulator's \
+                   own clients.";
         let all = fields.tables("programs", doc, 1, |fields| {
             let program = ProgramOptions::read(fields);
             let is_reserved = TARGETS.iter().map(|(name, _)| name).chain(&SUBJECTS).any(|name| *name == program.name);
@@ -50,9 +51,9 @@ impl ProgramList {
             fields.wrong(name, "programs replace the simulator's own clients, which this field is for; remove it");
         }
         let patterns = Pattern::read_all(fields, &names);
-        let folder_doc = "The relative paths in `programs.command` and `programs.files` start at this folder, which \
-            is itself relative to the working directory. By default they start at the folder of the scenario file. A \
-            repro file sets this field, because it is saved in another folder.";
+        let folder_doc = "The relative paths in `programs.command` and `programs.files` start at this folder, which is \
+            itself relative to the working directory. By default they start at the folder of the scenario file. A \
+            repro file sets this field, because the file is not saved next to its scenario.";
         let folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
         ProgramList { all, patterns, folder, own_folder: None }
     }

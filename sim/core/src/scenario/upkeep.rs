@@ -15,21 +15,23 @@ pub(super) fn read(fields: &mut Fields) -> Upkeep {
                default it does not compact by itself. You cannot set both this and `retention_revisions`.";
     let retention_time = time("retention_ms", doc);
     let doc = "The leader compares the hashes of all members' data at this interval, as with `--corrupt-check-time`. \
-               By default it never does.";
+               By default this check is off.";
     let interval = time("compare_ms", doc);
     let doc = "The leader compares the hashes of the members' last compactions at this interval, as with \
-               `--compact-hash-check-time`. By default it never does.";
+               `--compact-hash-check-time`. By default this check is off.";
     let compactions_interval = time("compare_compactions_ms", doc);
-    let doc = "If true, a starting member compares the hash of its data with its peers' before it serves clients.";
+    let doc = "If true, a starting member compares the hash of its data with its peers' hashes before it serves \
+               clients.";
     let at_start = fields.flag("compare_at_start", doc, false);
     let corruption_checks = CorruptionChecks { interval, compactions_interval, at_start };
-    let doc = "Every five minutes the leader compacts all but this many revisions, as with `--auto-compaction-mode \
-               revision`. By default it does not compact by itself.";
+    let doc = "Every five minutes the leader compacts all but the newest revisions, and keeps this many, as with \
+               `--auto-compaction-mode revision`. By default it does not compact by itself.";
     let revisions = fields.optional_number("retention_revisions", doc, 1..=COUNT_MAX, None);
     if retention_time.is_some() && revisions.is_some() {
         fields.wrong("retention_revisions", "expected either retention_revisions or retention_ms, not both");
     }
-    let doc = "If true, a member whose snapshot is damaged fetches one from a peer, as with `--auto-repair`.";
+    let doc = "If true, a member whose snapshot is damaged fetches a new snapshot from a peer, as with \
+               `--auto-repair`.";
     let auto_repair = fields.flag("auto_repair", doc, false);
     let doc = "Members raise the NOSPACE alarm when the store reaches this size, as with `--quota-backend-bytes`. An \
                empty store has 20,480 bytes. By default the quota is 2 GiB.";

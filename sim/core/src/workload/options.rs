@@ -77,20 +77,20 @@ const USERS_DOC: &str = "If this is not 0, the first client adds `root` and this
 const RATE_DOC: &str = "All clients together make this many calls a second.";
 const TIMEOUT_DOC: &str = "A client gives up on a call after this long without an answer.";
 const KEEP_ALIVE_DOC: &str = "A waiting client pings its member after this long without any data from it. If the ping \
-    gets no answer within `timeout_ms`, the client closes the connection.";
+    gets no answer within the time set in `timeout_ms`, the client closes the connection.";
 const GREETING_DOC: &str = "If true, a client sends no call on a new connection until the member's first HTTP/2 frame \
-    has arrived, like etcd's Go client.";
-const AT_ONCE_DOC: &str = "Each client may have this many calls in progress at the same time.";
+    has arrived. etcd's Go client does the same.";
+const AT_ONCE_DOC: &str = "Each client can have up to this many calls in progress at the same time.";
 const LATE_RATE_DOC: &str =
-    "In the last two thirds of the recovery phase, the clients slow down to this share of `ops_per_second`.";
+    "In the last two thirds of the recovery phase, the clients slow down to this share of the `ops_per_second` rate.";
 const EDGES_DOC: &str = "If true, the clients favour edge cases: keys, values, operands of comparisons and ranges of \
     permissions are often empty, equal, prefixes of each other or one byte apart.";
 const VALUE_DOC: &str = "The clients write values of up to this size.";
 const WATCHES_DOC: &str = "Each watching client has this many watches, which share one stream.";
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
-const REQUIRE_LEADER_DOC: &str = "This share of the calls uses etcd's require-leader option, so a member that knows no leader must reject them at \
-     once.";
+const REQUIRE_LEADER_DOC: &str = "This share of the calls uses etcd's require-leader option, so a member that knows \
+     no leader must reject them at once.";
 const RANGE_STREAM_DOC: &str = "This share of the linearizable range reads uses the `RangeStream` call.";
 const FRAGMENT_DOC: &str = "This share of the watching clients lets the member split a large revision into fragments.";
 const MIX_DOC: &str = "This table has the weight of each kind of call: a kind with twice the weight is called twice \
@@ -100,10 +100,9 @@ const MIX_DOC: &str = "This table has the weight of each kind of call: a kind wi
 
 impl WorkloadOptions {
     pub fn read(fields: &mut Fields) -> WorkloadOptions {
-        let doc =
-            "If this is not 0, the clients alternate between making calls for `load_ms` and resting for this long.";
+        let doc = "If this is not 0, the clients rest for this long after each period of calls (see `load_ms`).";
         let rest_ms = fields.number("rest_ms", doc, 0..=60_000, 0);
-        let doc = "The clients make calls for this long between two rests. The default is `rest_ms`.";
+        let doc = "The clients make calls for this long between two rests. The default is the value of `rest_ms`.";
         let load_ms = fields.optional_number("load_ms", doc, 1..=60_000, None).unwrap_or(rest_ms);
         let options = WorkloadOptions {
             clients: fields.number("clients", "This many clients read and write.", 1..=CLIENTS_MAX, 6),

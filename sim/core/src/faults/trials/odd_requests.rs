@@ -60,7 +60,8 @@ impl Fault for OddRequests {
 
     fn description(&self) -> &'static str {
         "The member gets malformed and unusual requests on all its ports, and must answer each one correctly. \
-         `sim/core/src/faults/trials/odd_requests.toml` lists them. Sending all of them takes 15 election timeouts."
+         `sim/core/src/faults/trials/odd_requests.toml` lists the requests. Sending all of them takes 15 election \
+         timeouts."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

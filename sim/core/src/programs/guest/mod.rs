@@ -268,7 +268,7 @@ impl Guest {
         match options.on_exit {
             OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
             _ if !is_listed => self.fail(
-                format!("{name} ends with {exit}, and may end with {:?} (exit_codes)", options.exit_codes),
+                format!("{name} ends with {exit}, but exit_codes allows only {:?}", options.exit_codes),
                 &running,
             ),
             on_exit => {

@@ -34,7 +34,9 @@ fn uptime() -> io::Result<()> {
     println!("{}.{:09}", time[0], time[1]);
     must!(SYS_symlink, c"../proc", c"/machine/link");
     env::set_current_dir("/")?;
-    for path in ["/proc", "//proc", "proc", "/../usr/../proc/.", "/machine/link", "/proc/self/..", "/proc/self/cwd/proc"] {
+    for path in
+        ["/proc", "//proc", "proc", "/../usr/../proc/.", "/machine/link", "/proc/self/..", "/proc/self/cwd/proc"]
+    {
         print!("{}", fs::read_to_string(format!("{path}/uptime"))?);
     }
     let folder = must!(SYS_open, c"/usr", O_PATH);

@@ -64,9 +64,9 @@ impl Fault for RecoveryDrill {
     }
 
     fn description(&self) -> &'static str {
-        "A copy of the target's disk is started on a separate machine with `--force-new-cluster`, as after the loss \
-         of a quorum. The first start is undisturbed. The following rounds add power losses, disk errors, damaged \
-         files and wrong flags. A round takes 1 s, or 0.1 s with a small `cluster.segment_bytes`."
+        "A copy of the target's disk is started on a separate machine with `--force-new-cluster`, as after the loss of \
+         a quorum. The first start is undisturbed. The following rounds add power losses, disk errors, damaged files \
+         and wrong flags. A round takes 1 s, or 0.1 s if `cluster.segment_bytes` is small."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -41,9 +41,9 @@ impl Fault for TakeoverDrill {
     }
 
     fn description(&self) -> &'static str {
-        "On separate machines, clusters start from data directories that etcd 3.4 to 3.7 wrote, with power losses, \
-         disk errors and damaged files. Every eighth cluster starts from backups instead. A round takes 0.5 s, and \
-         the target is left alone."
+        "On separate machines, clusters start from data directories that etcd 3.4 to 3.7 wrote. The starts are \
+         disturbed by power losses, disk errors and damaged files. Every eighth cluster starts from backups instead. A \
+         round takes 0.5 s, and the target is left alone."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -41,14 +41,14 @@ impl Fault for Rehearsal {
     }
 
     fn description(&self) -> &'static str {
-        "On separate machines, members run scripted cases that random faults never produce, such as wrong files with \
-         valid checksums, repairs, and the checks before a migration. The scripts are in `sim/data/rehearsals`, and \
-         all of them together take 80 s. The trial counts as having an effect only if all chosen scripts fit into \
-         `duration_ms`. The target is left alone."
+        "On separate machines, members run scripted cases that random faults never produce, such as repairs, the \
+         checks before a migration, and files with wrong contents but valid checksums. The scripts are in \
+         `sim/data/rehearsals`, and all of them together take 80 s. The trial counts as having an effect only if all \
+         chosen scripts finish within the time set in `duration_ms`. The target is left alone."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "Up to this many scripts are run. The seed chooses which.";
+        let doc = "Up to this many scripts are run. The seed chooses the scripts.";
         fields.span("scripts", doc, 1..=1_000, &mut self.scripts);
     }
 
