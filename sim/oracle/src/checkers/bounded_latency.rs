@@ -58,10 +58,10 @@ pub struct BoundedLatency {
     replay: LogReplay,
     /// The time at which each node last started.
     started_at: PerNode<Nanos>,
-    /// The member that each client currently calls, and the client's first call to that member.
-    connected: BTreeMap<u64, (NodeNumber, OpId)>,
+    /// The current connection of each client.
+    connected: BTreeMap<u64, Connection>,
     /// The time at which each client last got an answer. A late answer from a member that the client has already moved
-    /// away from does not count.
+    /// away from does not count, and neither does one from a process that has been replaced.
     answered_at: BTreeMap<u64, Nanos>,
     /// The open `Observe` calls. The client decides when such a call returns, so its answer may have arrived long
     /// before it returns.
@@ -70,6 +70,14 @@ pub struct BoundedLatency {
     calls: VecDeque<Call>,
     /// The node and the time of each open call at an unaffected member.
     unaffected_calls: BTreeMap<OpId, (NodeNumber, Nanos)>,
+}
+
+struct Connection {
+    node: NodeNumber,
+    /// The client's first call over this connection.
+    first: OpId,
+    /// Whether an answer has shown that a process has accepted the connection.
+    is_established: bool,
 }
 
 struct Call {
@@ -134,13 +142,13 @@ impl Checker for BoundedLatency {
 impl BoundedLatency {
     fn update(&mut self, event: &Stamped) -> Finding {
         match &event.event {
-            Event::Started { node, .. } => self.started_at[*node] = event.at,
+            Event::Started { node, .. } => self.started(*node, event.at),
             Event::Call { op, client, node, request, token } => {
                 if observes(request) {
                     self.observers.insert(*op);
                 }
-                if self.connected.get(client).is_none_or(|(known, _)| known != node) {
-                    self.connected.insert(*client, (*node, *op));
+                if self.connected.get(client).is_none_or(|known| known.node != *node) {
+                    self.connected.insert(*client, Connection { node: *node, first: *op, is_established: false });
                 }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
                 // A fault that has ended since the client's last answer may have reset its connection, too.
@@ -171,9 +179,8 @@ impl BoundedLatency {
                 }
             }
             Event::Return { op, outcome } => {
-                let is_of_connection = self.connected.get(&op.client()).is_some_and(|(_, first)| op >= first);
-                if !self.observers.remove(op) && is_of_connection && matches!(outcome, Outcome::Ok(_)) {
-                    self.answered_at.insert(op.client(), event.at);
+                if !self.observers.remove(op) && matches!(outcome, Outcome::Ok(_)) {
+                    self.answered(*op, event.at);
                 }
                 self.check_hung_call(event.at, *op, outcome)?;
                 self.measure(event.at);
@@ -201,6 +208,20 @@ impl BoundedLatency {
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    /// The connections that the node's previous process had accepted have ended with that process, although its last
+    /// answers may still be on their way.
+    fn started(&mut self, node: NodeNumber, now: Nanos) {
+        self.started_at[node] = now;
+        self.connected.retain(|_, connection| connection.node != node || !connection.is_established);
+    }
+
+    fn answered(&mut self, op: OpId, now: Nanos) {
+        if let Some(connection) = self.connected.get_mut(&op.client()).filter(|connection| op >= connection.first) {
+            connection.is_established = true;
+            self.answered_at.insert(op.client(), now);
+        }
     }
 
     /// Updates the latency of each call to the current time.

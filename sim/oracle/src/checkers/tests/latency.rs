@@ -88,6 +88,23 @@ fn an_answer_of_an_earlier_member_does_not_show_that_the_connection_works() {
 }
 
 #[test]
+fn an_answer_of_an_earlier_process_does_not_show_that_the_connection_works() {
+    let ask = |number| call(OpId::new(1, number), Request::Leases);
+    let end = |number, outcome| Event::Return { op: OpId::new(1, number), outcome };
+    let done = || Outcome::Ok(Answer { member: 30, revision: 2, term: 2, body: Body::Leases(Vec::new()) });
+    let after = |events: [Vec<Event>; 2]| {
+        is_violated(vec![
+            [start(), vec![ask(1), end(1, done())]].concat(),
+            [events.concat(), vec![end(2, done())]].concat(),
+            vec![ask(3), end(3, Outcome::Failed("no connection: channel closed".into()))],
+        ])
+    };
+    assert!(after([Vec::new(), vec![ask(2)]]), "the member has not restarted");
+    assert!(after([start(), vec![ask(2)]]), "the new process has answered");
+    assert!(!after([vec![ask(2)], start()]), "the earlier process has answered");
+}
+
+#[test]
 fn a_log_in_may_be_late_if_a_snapshot_may_have_its_entry() {
     let is_late = |request| {
         let members = Box::new(Members { voters: vec![MemberId(2)], ..Members::default() });
