@@ -10,7 +10,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Each `cfg` with a shell script. The `cfg` is set if the script fails.
+/// Pairs of a `cfg` name and a shell script that probes for a tool or feature. The `cfg` is set if the script fails.
 const SCRIPTS: [(&str, &str); 8] = [
     ("no_guests", "test \"$(uname -sm)\" = 'Linux x86_64' && setarch --addr-no-randomize true"),
     ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),

@@ -25,7 +25,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the name of the method, and the reason why such a check would never run.
+    /// Returns two texts: the name of the `World` method that creates this kind of check, and an explanation to print
+    /// if such a check never ran.
     fn describe(self) -> (&'static str, &'static str) {
         match self {
             Kind::Exclusive => ("exclusive", "no program called `enter`"),
@@ -57,14 +58,14 @@ struct State {
     /// Whether a run is in progress, so that checks are recorded. Programs keep running for a moment after the test has
     /// ended, but their checks can no longer fail the test and so do not count.
     is_counting: bool,
-    /// Each check is stored with the name and the place of its first use.
+    /// All checks that have been created. The value is the check's name and the source location of its first use.
     made: BTreeMap<(Kind, Identity), (Arc<str>, &'static Location<'static>)>,
     ran: BTreeSet<(Kind, Identity)>,
     names_that_ran: BTreeSet<Arc<str>>,
     obstacle: Option<String>,
 }
 
-/// A `Check` reports to the coverage that one check has run.
+/// The handle that a check uses to record in [`Coverage`] that it has run.
 #[derive(Clone)]
 pub struct Check {
     coverage: Coverage,

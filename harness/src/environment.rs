@@ -69,7 +69,7 @@ impl Replay {
         Replay { variable: REPRO, value: file.display().to_string(), test: test_name() }
     }
 
-    /// Returns the process that cargo would start for this command.
+    /// Builds a command that runs the test binary directly, in the way that cargo would for this replay.
     pub fn process(&self) -> Result<Command, String> {
         let test = self.test.as_ref().ok_or("this thread does not have the name of a test")?;
         let program = env::current_exe().map_err(|error| format!("the test's program is not found: {error}"))?;

@@ -52,7 +52,7 @@ pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
     };
     let mut text = report::print(&summary, &smallest.plan, &smallest.run);
     if call.is_repetition() {
-        // This process only repeats a run for its parent process. It saves no files, because the parent saves them.
+        // A parent process has started this process just to repeat a run. Save no files, because the parent does that.
         return Failure { seed, why, repeats: true, report: format!("{head}\n\n{text}") };
     }
     // Save the run before repeating it, because the command that repeats it may need the saved repro file.

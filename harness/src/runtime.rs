@@ -188,7 +188,7 @@ pub fn poll_outside<T>(cx: &mut Context<'_>, poll: impl FnOnce(&mut Context<'_>)
     poll(&mut Context::from_waker(&waker))
 }
 
-/// The stream is `None` once the program has ended.
+/// A simulated network stream, or `None` once the program that owns it has ended.
 type Stream = Mutex<Option<Io>>;
 
 /// A `Connection` is a stream of the simulated network, which lives outside the runtime.

@@ -241,7 +241,7 @@ impl Test {
     }
 }
 
-/// Returns the error message if any check never ran.
+/// Builds an error message that lists the checks that never ran (`idle`). Returns `None` if there are none.
 fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
     if idle.is_empty() {
         return None;
@@ -284,7 +284,7 @@ impl UnseenFaults {
         Some(self)
     }
 
-    /// Returns the error message if any fault was planned.
+    /// Builds an error message that says that no planned fault was injected. Returns `None` if no fault was planned.
     fn problem(self) -> Option<String> {
         let (_, first) = self.first?;
         let longest = self.longest.as_secs_f64();

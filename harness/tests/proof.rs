@@ -25,7 +25,8 @@ fn test() -> Test {
     Test::default().seeds(1..=2)
 }
 
-/// Expects that no run fails, but that the test still panics with these texts.
+/// Asserts that the library rejects the test for proving nothing: no run fails, but it panics with a message that
+/// contains all `expected` texts.
 #[track_caller]
 fn proves_nothing<F>(test: Test, expected: &[&str], program: impl Fn(World) -> F + Send + Sync + 'static)
 where

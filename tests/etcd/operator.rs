@@ -41,7 +41,8 @@ use std::{
 const KEYS: usize = 10_000;
 /// The number of writes in one transaction. A server's default limit is 128.
 const BATCH: usize = 100;
-/// The longest wait until a conf change is accepted (members must be connected for 5 s), or a new member has caught up.
+/// The timeout both for a conf change to be accepted and for a new member to catch up. A conf change is refused until
+/// the members have been connected for 5 s.
 const HEALTHY_BOUND: Duration = Duration::from_secs(30);
 /// A removed member must end by itself within this time.
 const GONE_BOUND: Duration = Duration::from_secs(30);

@@ -32,7 +32,8 @@ fn assert_violated(checker: &str, config: &CheckerConfig, history: &[Stamped]) {
     assert!(matches!(verdicts[..], [(_, Verdict::Violated(_))]), "{verdicts:#?}");
 }
 
-/// Changes the first event that fits the pattern, and expects a violation.
+/// Applies `$change` to the first event of the recorded run that matches `$event`, and asserts that `$checker` then
+/// reports a violation.
 macro_rules! event_breaks {
     ($checker:literal, $event:pat $(if $guard:expr)? => $change:expr) => {{
         let (config, mut history) = RUN.clone();

@@ -14,7 +14,8 @@ fn succeeds(command: &mut Command) -> String {
     out
 }
 
-/// Returns the repository, and its latest commit. Cargo clones the repository, so it builds what is committed.
+/// Returns the `file://` URL of this repository and the hash of `HEAD`. Cargo clones the repository, so uncommitted
+/// changes are not built.
 fn committed() -> (String, String) {
     let repository = fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).expect("it exists");
     let commit = succeeds(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(&repository));

@@ -9,7 +9,8 @@ fn tests_build_each_library_with_the_features_of_a_plain_build() {
     assert!(again.is_empty(), "a dev-dependency adds features to these; add them in tests/Cargo.toml: {again:#?}");
 }
 
-/// Lists each package with its features, as `cargo tree` finds them when it follows these kinds of dependencies.
+/// Runs `cargo tree --edges` with these kinds of dependencies. Returns a line for each package, with its enabled
+/// features.
 fn libraries(edges: &str) -> BTreeSet<String> {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}", "--edges=no-proc-macro", "--edges", edges]);

@@ -169,7 +169,7 @@ fn guarantees_name_what_checks_and_attacks_them() {
     report("guarantees_name_what_checks_and_attacks_them", documents::wrong_guarantees(&TREE).into_iter());
 }
 
-/// Returns every place at which a pattern matches a file's text or code.
+/// Returns an offence for each match of the regex `pattern` in `text`, which is either `file.text` or `file.code`.
 fn find<'a>(file: &'a File, text: &str, pattern: &str) -> Vec<Offence<'a>> {
     let pattern = Regex::new(pattern).expect("a valid pattern");
     let at = |found: regex::Match| (file.path.as_str(), line_of(text, found.start()), found.as_str().to_owned());

@@ -15,7 +15,7 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The revision of a store before its first write.
 const UNWRITTEN: i64 = 1;
-/// The report lists at most this many differences.
+/// The failure report lists at most this many differences between the cache and the store.
 const SHOWN: usize = 5;
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -10,8 +10,8 @@ use rcgen::{KeyPair, SignatureAlgorithm};
 use serde_json::json;
 use std::{fs, path::Path, thread};
 
-/// The signing methods, each with the algorithm that generates its key. HS256 uses the content of the key file as its
-/// secret.
+/// Pairs of a JWT signing method and the algorithm used to generate a key for it. HS256 uses the content of the key
+/// file as its secret.
 const METHODS: [(&str, &SignatureAlgorithm); 6] = [
     ("RS256", &rcgen::PKCS_RSA_SHA256),
     ("PS384", &rcgen::PKCS_RSA_SHA256),
@@ -21,7 +21,7 @@ const METHODS: [(&str, &SignatureAlgorithm); 6] = [
     ("HS256", &rcgen::PKCS_ED25519),
 ];
 
-/// Writes a new key. Returns the options that name its private and its public part.
+/// Generates a key pair in `dir`. Returns the `--auth-token` options `priv-key=FILE` and `pub-key=FILE`.
 fn write_key(dir: &Path, algorithm: &'static SignatureAlgorithm) -> [String; 2] {
     let key = KeyPair::generate_for(algorithm).unwrap();
     [("priv-key", key.serialize_pem()), ("pub-key", key.public_key_pem())].map(|(option, pem)| {

@@ -91,7 +91,7 @@ impl Machine {
         }
     }
 
-    /// Returns the client port, for a client with a certificate.
+    /// Returns the member's client address, with TLS settings that present a client certificate.
     fn secure(&self) -> Site {
         let config = self.certificates.client_config(Some(&self.certificates.client));
         Site { address: self.client, tls: Some(config) }

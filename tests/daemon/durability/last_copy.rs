@@ -146,7 +146,7 @@ fn copies_that_were_made_member_by_member_serve_if_the_advice_is_followed() {
     let Some(mut cluster) = prepare(&detcd()) else { return };
     cluster.start_all();
     for number in 0..3 {
-        // Only the last member's backup has the key.
+        // Write the key just before the last backup, so that the other two backups lack it.
         if number == 2 {
             put_precious(&cluster);
         }

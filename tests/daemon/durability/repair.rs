@@ -80,7 +80,8 @@ fn flip_in_file(path: &Path) {
     file.write_all_at(WRONG.as_bytes(), place).expect("it can be written");
 }
 
-/// Flips the bit in each copy of the value, because only the process knows which one is in its store.
+/// Flips a bit of `VALUE` in the running member's memory. It changes every copy of the value, because the test cannot
+/// tell which copy belongs to the store.
 fn flip_in_memory(member: &mut Member) {
     let process = Path::new("/proc").join(member.process_id().to_string());
     let memory = File::options()

@@ -136,7 +136,7 @@ fn a_shell_loop_calls_etcdctl_while_members_and_its_own_processes_fail() {
                   until keys=$($CTL get --prefix --keys-only k/); do :; done; echo $keys | wc -w";
     let etcdctl = ReferenceEtcd::find().etcdctl(Ctl::V36);
     let fields = format!("on_exit = 'done'\nenv = {{ CTL = {etcdctl:?}, ETCDCTL_ENDPOINTS = '{{endpoints}}' }}\n");
-    // The partition keeps one etcdctl waiting, so that the kill finds it.
+    // The partition blocks an `etcdctl put`, so that there is a running process for the kill fault to hit.
     let faults = "[[faults]]\nkind = 'partition'\non = 'loop'\nat_ms = [5_000]\nduration_ms = 3_000\n\
                   [[faults]]\nkind = 'kill'\non = 'loop'\nprocess = 'etcdctl\\S* put'\nat_ms = [7_000]\nduration_ms = 1\n";
     let scenario = Scenario::new(&format!("run_ms = 45_000\n{}{fields}{faults}{MEMBER_FAULTS}", shell("loop", script)));

@@ -1,4 +1,4 @@
-//! The faults of processes, clocks and the network hit guests as they hit real machines.
+//! Process, clock and network faults affect guest programs as they would on real machines.
 use super::{CHECK, Report, Scenario, fault, program};
 
 /// Runs a client that is connected to a server from 3 s on and reports when the connection ends. The fault lasts from 5

@@ -15,7 +15,8 @@ fn lines(scenario: &Scenario, seed: u64) -> Vec<String> {
     report.expect(0, &[]).lines("a").into_iter().map(str::to_owned).collect()
 }
 
-/// Describes the first difference in each case of `specimen/calls`.
+/// Compares the output of `specimen/calls` on real Linux with its output as a guest. Returns a message for each test
+/// case that differs, showing the first differing line.
 fn differences(linux: &str, guest: &str) -> Vec<String> {
     let mut guest_cases = guest.split("\ncase ");
     let compare = |case: &str| {

@@ -1,4 +1,4 @@
-//! The simulator reports mistakes and runs that do not repeat, and no process of a guest outlives its run.
+//! Tests that the simulator reports mistakes and nondeterministic runs, and that no guest process outlives its run.
 use std::{
     fs,
     io::{self, BufRead, BufReader},
@@ -10,7 +10,7 @@ use detcd_tests::support::wait;
 
 use super::{Scenario, program, shell};
 
-/// A simulator whose only guest has printed a line.
+/// A running simulator process with one guest. The guest is known to have started, because it has printed a line.
 pub struct Running {
     simulator: Child,
     pub guest: u32,
@@ -48,7 +48,8 @@ fn descendants(id: u32) -> Vec<u32> {
     children.flat_map(|child| [vec![child], descendants(child)].concat()).collect()
 }
 
-/// Sends a signal to `target`, which is the simulator or its process group, and checks that nothing is left of it.
+/// Sends a signal to `target`, which is the simulator or its process group. Then checks that the simulator leaves no
+/// processes and no temporary files behind.
 fn interrupt(scenario: &Scenario, simulator: &mut Child, target: i32, signal: i32) {
     let processes = descendants(simulator.id());
     assert!(processes.len() >= 3, "{processes:?}");
@@ -56,7 +57,7 @@ fn interrupt(scenario: &Scenario, simulator: &mut Child, target: i32, signal: i3
     unsafe { libc::kill(target, signal) };
     assert_eq!(simulator.wait().unwrap().signal(), Some(signal));
     wait::until("all processes have ended", || processes.iter().copied().all(has_ended));
-    // The folder is also the simulator's `TMPDIR`.
+    // The scenario's folder is also the simulator's `TMPDIR`, so leftover temporary files would be here.
     let names = fs::read_dir(&scenario.dir).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.filter(|name| !name.to_string_lossy().starts_with("core")).collect::<Vec<_>>(), ["in"]);
 }
@@ -77,7 +78,7 @@ fn no_process_of_a_guest_outlives_a_simulator_that_is_killed() {
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn an_interrupted_sweep_reports_what_it_has_and_leaves_nothing() {
     let scenario = Scenario::of_steps(&["fork", "spin"], "");
-    // A terminal sends its signal to the whole process group, which a negative id stands for.
+    // A sign of -1 negates the pid, which sends the signal to the whole process group, as a terminal does.
     for (sign, signal) in [(-1, libc::SIGTERM), (1, libc::SIGTERM), (1, libc::SIGKILL)] {
         let mut command = scenario.command(&["sweep", "in/scenario.toml", "--seeds", "1..1"]);
         let mut sweep = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();

@@ -35,8 +35,8 @@ struct Report {
 }
 
 impl Scenario {
-    /// Writes a scenario. Unless `fields` say otherwise, its faults last for ten seconds and its programs need not call
-    /// a member.
+    /// Writes a scenario file that contains the TOML in `fields`. By default, the fault phase lasts ten seconds, and
+    /// the run may pass even if no program calls a member.
     fn new(fields: &str) -> Scenario {
         let dir = tempfile::tempdir().unwrap();
         let time = if fields.contains("run_ms") { "" } else { "run_ms = 10_000\n" };
@@ -49,8 +49,8 @@ impl Scenario {
         Scenario { dir }
     }
 
-    /// Writes a scenario with one program `a`, which runs these steps of `specimen`. `more` has further fields of that
-    /// program, and further tables.
+    /// Writes a scenario with one program `a`, which runs these steps of `specimen`. The TOML in `more` is appended, so
+    /// it can add fields to that program and then further tables.
     fn of_steps(steps: &[&str], more: &str) -> Scenario {
         Scenario::new(&format!("{}{more}", program("a", steps)))
     }
@@ -115,8 +115,8 @@ impl Report {
         self
     }
 
-    /// Returns the lines that this program has printed, each with its simulated time in seconds. A run that fails
-    /// prints everything twice.
+    /// Returns `(simulated time in seconds, line)` for each line that this program has printed. If the run has failed,
+    /// every line appears twice.
     fn printed(&self, program: &str) -> Vec<(f64, &str)> {
         let mark = format!("s  INFO programs: {program} ");
         let lines = self.text.lines().filter_map(|line| line.split_once(&mark));

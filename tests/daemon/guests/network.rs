@@ -1,7 +1,8 @@
 //! Connections and datagrams between two machines fail as they do on Linux.
 use super::{CHECK, Report, Scenario, fault, program};
 
-/// Runs a server, and from 3.05 s on a client that must come to its end.
+/// Runs two `specimen` programs under these faults. `server` and `client` are their steps. The client starts at 3.05 s
+/// and must finish before the run ends.
 fn talk(server: &str, client: &[&str], faults: &str) -> Report {
     let server = program("server", &[server, "sleep 99000"]);
     let client = program("client", client);

@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 
 use super::{CHECK, Report, Scenario, fault, shell};
 
-/// Waits for a child that would end at 5.5 s, and says how it ended.
+/// A shell script that waits for a child process, `sleep 3`, and prints the child's exit status. Without a fault, the
+/// child exits at 5.5 s.
 const PARENT: &str = "exec 2>/dev/null; sleep 3; echo status $?; sleep 999";
 
 fn hit(script: &str, kind: &str, process: &str) -> Scenario {

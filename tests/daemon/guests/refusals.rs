@@ -1,4 +1,4 @@
-//! What the simulator lacks is never reported as a bug of the program.
+//! If a program needs a feature that the simulator lacks, that is never reported as a bug in the program.
 use super::{Scenario, program};
 
 const REFUSED: &str = "the simulator refused mq_getsetattr(";

@@ -36,7 +36,7 @@ fn restart_under_load(clients: usize, user: Option<&str>) {
         auth::enable(&cluster.members[0].site());
     }
     let endpoints = cluster.endpoints();
-    // A restart takes well under a second.
+    // The load must last through all restarts. Allow one second for each restart, which is plenty.
     let seconds = (rounds * MEMBERS + 1) as u64 * (PAUSE.as_secs() + 1);
     let mut command = Command::new(reference.load());
     command.args([&endpoints, &clients.to_string(), &seconds.to_string()]).args(user);

@@ -21,13 +21,13 @@ use tempfile::TempDir;
 /// The daemon should fail at once. This timeout is generous to allow for a busy machine.
 const END_BOUND: Duration = Duration::from_secs(15);
 
-/// A start of the daemon that must fail. Its arguments are valid at first, and a test then changes them.
+/// The setup for starting a daemon that is expected to fail. The arguments are valid until a test changes them.
 struct Start {
     addresses: Addresses,
     args: Vec<String>,
     env: Vec<(&'static str, &'static str)>,
     data_dir: PathBuf,
-    /// The parent of `data_dir`, unless a cluster owns it.
+    /// The temporary directory that contains `data_dir`. It is `None` if a `Cluster` owns that directory.
     _dir: Option<TempDir>,
 }
 

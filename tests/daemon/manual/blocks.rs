@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-/// The commands of one section.
+/// The shell commands in one section of a manual page.
 #[derive(Debug)]
 pub struct Task {
     /// The section's heading, converted to a name that bash accepts.

@@ -84,8 +84,8 @@ struct Churn {
     choices: Choices,
     /// The time of the latest start of a member.
     started: Instant,
-    /// This number plus the number of a round selects the case that the round tests, so that consecutive rounds test
-    /// different cases.
+    /// An offset that is added to the round number to select which removal case a round tests. Consecutive rounds
+    /// therefore test different cases.
     first_case: usize,
     figures: Figures,
 }

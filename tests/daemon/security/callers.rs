@@ -45,7 +45,8 @@ fn request(method: &str) -> Value {
     }
 }
 
-/// Returns the error, or the beginning of the answer.
+/// Sends a POST request with the content type `kind`. Returns the first data frame of the response as text, or the gRPC
+/// status if the response has no data.
 async fn post(site: &Site, path: &str, kind: &str, token: &str, body: Vec<u8>) -> String {
     let mut request = http::Request::post(format!("{}{path}", origin(site))).header("content-type", kind);
     if !token.is_empty() {

@@ -139,7 +139,7 @@ fn input_that_is_left_out_causes_a_warning() {
 fn a_mirror_gets_all_keys_and_their_changes() {
     let source = Cluster::start(1);
     let destination = Cluster::start(1);
-    // Write more keys than fit into one page.
+    // Write more keys than `make-mirror` reads with one range request.
     let fill = "for page in $(seq 11); do (echo; seq -f \"put old/$page-%g v\" 100; echo; echo) | etcdctl txn; done; etcdctl put other v";
     assert_eq!(shell(&source, fill).code, Some(0));
     let line = format!(

@@ -3,7 +3,7 @@
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http};
 use serde_json::Value;
 
-/// Each path below `/v3/` with the body of a request. Together they call every method of the gateway.
+/// Pairs of a path below `/v3/` and a request body. Together, these requests call every method of the gateway.
 const REQUESTS: &[(&str, &str)] = &[
     ("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     ("kv/range", r#"{"key":"Zm9v"}"#),
@@ -96,7 +96,7 @@ fn masked(value: Value) -> Value {
     }
 }
 
-/// Returns the status and the JSON values of each answer.
+/// Sends all `REQUESTS` to the gateway, and returns the HTTP status and the JSON values of each answer.
 fn answers(cluster: &Cluster) -> Vec<String> {
     let site = cluster.members[0].site();
     let answers = REQUESTS.iter().map(|(path, body)| {

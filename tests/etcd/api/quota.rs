@@ -177,7 +177,7 @@ fn a_member_waits_for_room_if_its_disk_cannot_reserve_any() {
     cluster.member(0).add_env("LD_PRELOAD", library.to_str().expect("a path in UTF-8"));
     cluster.start_all();
     resize_disk(dir.path(), "8m");
-    // Deletes are accepted on a full disk, and each is a record in the log.
+    // Fill the WAL with deletes. A member accepts them even when its disk is full, and each one adds a record.
     let delete = || DeleteRangeRequest { key: vec![7; VALUE_BYTES].into(), ..Default::default() };
     runtime().block_on(async {
         let mut kv = kv(cluster.members[0].site()).await;

@@ -104,8 +104,8 @@ fn a_copy_of_a_running_members_database_is_refused() {
     };
     cluster.member(0).set("snapshot-count", "100");
     cluster.start_all();
-    // The checkpoint comes after more than 100 entries, a few of which are not puts. Each put adds a revision, starting
-    // at 2.
+    // Trigger a checkpoint, which is written after more than 100 log entries. A few of those entries are not puts. Each
+    // put adds a revision, starting at 2.
     put_keys(cluster.members[0].address.client, 110);
     copy_of_next_db(&cluster.members[0], None, &copy);
     let mut restored = refuses(&copy);

@@ -121,8 +121,9 @@ fn a_leader_that_comes_back_without_its_data_ends_no_lease() {
     assert_eq!(runtime().block_on(renewal), Ok(TTL));
 }
 
-/// Relays between the members set up the case: the detcd member gets no stream from the old leader, and the third
-/// member learns late that the detcd member has become leader.
+/// An etcd member that has just lost the leadership forwards a read to the new leader, which runs detcd. Two relays
+/// provoke this: one refuses the old leader's Raft stream to the detcd member, and the other delays detcd's stream to
+/// the third member, which therefore learns of the new leader late.
 #[test]
 #[cfg_attr(quick, ignore = "needs etcd: run cargo xtask test")]
 fn a_former_leader_survives_a_read_that_it_passes_on() {
@@ -137,7 +138,7 @@ fn a_former_leader_survives_a_read_that_it_passes_on() {
     next.add(format!("/raft/stream/message/{reader:x}"), Rule::Delay(Duration::from_millis(200)));
     cluster.member(2).stop();
     cluster.member(2).restart();
-    // These bytes encode a read index request, with its receiver and its sender.
+    // These bytes are the start of a Raft `MsgReadIndex`, with `to` set to the detcd member and `from` to `reader`.
     let mut passed_on = vec![0x08, 0x0f, 0x10];
     encode_varint(of_detcd, &mut passed_on);
     passed_on.push(0x18);

@@ -103,7 +103,8 @@ impl Move {
         assert!(events.iter().all(|own| *own == events[0]), "{step}: the watchers have different events");
     }
 
-    /// Restarts the member with another binary on the same data directory.
+    /// Restarts the member with another binary on the same data directory. If `needs_snapshot` is true, so much is
+    /// written while the member is down that it must catch up from a snapshot.
     fn swap(&mut self, number: usize, binary: &Path, needs_snapshot: bool) {
         self.cluster.member(number).stop();
         if needs_snapshot {

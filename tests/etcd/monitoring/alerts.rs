@@ -20,7 +20,7 @@ const QUOTA_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200 << 10;
 /// The duration of each `fdatasync` on the slow disk.
 const SLOW_SYNC_MS: u64 = 1_200;
-/// The round-trip time from which the alerts consider a member slow.
+/// The round-trip time above which the alerts consider a member slow.
 const SLOW_ANSWER_SECONDS: f64 = 0.15;
 
 /// Recorded responses of `/metrics`, in the format that `reference-etcd/alerts` reads.

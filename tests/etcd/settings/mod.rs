@@ -26,8 +26,8 @@ use self::{
 const COMPATIBILITY: &str = include_str!("../../../docs/reference/compatibility.md");
 /// The number of cases that run in parallel, which helps because a start is mostly waiting.
 const THREADS: usize = 4;
-/// The most times that the test inspects a member. It retries because a member may serve before it has published its
-/// name.
+/// The maximum number of attempts to inspect a member. Retries are needed because a member may serve before it has
+/// published its name.
 const LOOKS: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

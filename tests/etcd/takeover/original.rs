@@ -122,7 +122,8 @@ impl Original {
         self.cluster.named(name).stop_with(self.settings.signal);
     }
 
-    /// Gives a member the peer URL of the address `other`.
+    /// Moves the member `name` to a new peer URL, and restarts it. It gets the URL that was reserved for the member
+    /// `other`.
     pub fn relocate(&mut self, name: &str, other: &str) {
         let (id, peer) = (self.id_of(name), self.addresses.named(other).peer);
         let member = self.cluster.named(name);

@@ -29,9 +29,9 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
-/// The beginning of a message of 16 MiB.
+/// A gRPC length prefix that announces a message of 16 MiB.
 const TOO_LARGE: &[u8] = &[0, 1, 0, 0, 0];
-/// A message that ends within its first field.
+/// A gRPC message with invalid protobuf: its first field has a tag but no value.
 const NO_PROTOBUF: &[u8] = &[0, 0, 0, 0, 1, 8];
 
 const DIFFERENCES: &[Difference] = &[

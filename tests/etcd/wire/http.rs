@@ -63,7 +63,8 @@ impl Talk<'_> {
 /// Returns the lines of the transcript for a body: one for each chunk, if it is chunked, and then one with the whole
 /// text.
 fn body_lines(head: &str, body: &str) -> Vec<String> {
-    // etcd's gateway and its server race to notice the deadline.
+    // Treat both messages for an expired deadline as equal. Which one etcd sends depends on whether its gateway or its
+    // server notices the deadline first.
     let text = |text: &str| {
         let reset = "stream terminated by RST_STREAM with error code: CANCEL";
         without_random_spaces(&text.replace(reset, "context deadline exceeded"))

@@ -6,7 +6,8 @@ mod websockets;
 
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http::Site};
 
-/// For each test case, its name and a line for each header, trailer, chunk or frame that the server has sent.
+/// One `(name, lines)` pair per test case. Each line describes a header, trailer, chunk or frame that the server has
+/// sent.
 type Transcript = Vec<(String, Vec<String>)>;
 
 /// A deliberate difference between detcd's responses and etcd's. docs/reference/compatibility.md has the same list.

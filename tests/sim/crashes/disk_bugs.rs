@@ -21,7 +21,7 @@ pub enum DiskBug {
     NoSync(&'static str, &'static str),
     /// Renames the files of a snapshot only after the next sync of the WAL, which is the sync of the snapshot record.
     LateRename,
-    /// This is not a bug. The disk only has no space for new segments.
+    /// The disk has no space for new segments. Unlike the other variants, this is not a bug.
     NoSpaceForSegment,
     /// Never truncates the tail of the WAL. There is no space for new segments either.
     NoTruncate,

@@ -172,7 +172,8 @@ struct Explorer<'a> {
     counts: Counts,
     /// The result of each start, by the digest of its disk.
     starts: BTreeMap<u64, Start>,
-    /// The disk after each completed start and the state that the start found, by the disk's digest.
+    /// The results of starts that ran without a crash. A value holds the disk image after the start and the state that
+    /// the member recovered. Its key is the digest of that image.
     completed_starts: BTreeMap<u64, (Image, MemberState)>,
     /// Whether the script failed, or did not reach its crash point.
     script_failed: bool,
@@ -201,7 +202,7 @@ impl DiskObserver for EventLog {
 
 /// The result of running a script.
 struct Run {
-    /// The number of disk steps after the start and after each completed action.
+    /// The disk's step counter, sampled once after the member's start and again after each completed action.
     steps: Vec<u64>,
     result: Result<(), String>,
 }
@@ -347,7 +348,8 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// Lets a process continue, and cuts the power after each action.
+    /// Lets a process that has recovered the state `found` perform further actions. After each action, checks what a
+    /// restart would recover from each outcome of a power loss.
     async fn cut_power_later(
         &mut self,
         mut process: Process,
@@ -462,7 +464,8 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// Returns the next actions of a member whose leader sends it all committed entries. They end with a checkpoint.
+    /// Returns the actions with which a member catches up from the state `found`. It appends the remaining committed
+    /// entries, as if its leader had sent them, and then writes a checkpoint unless its snapshot is up to date.
     fn next_actions(&self, found: &MemberState) -> Vec<Action> {
         let history = &self.script.history;
         let (last, known) = (history.last(), found.hard_state.commit.0.max(found.snapshot));

@@ -129,7 +129,8 @@ impl Process {
     }
 }
 
-/// Returns the state that a start has found. Fails if its snapshot is not one of this history.
+/// Converts the data recovered at a start into a `MemberState`. Fails if the recovered snapshot differs from the
+/// snapshot that `history` has at the same index.
 fn member(recovered: &Recovered, history: &History) -> Result<MemberState, String> {
     let Recovered { hard_state, before, entries, snapshot } = recovered;
     let state_machine = &*snapshot.0;

@@ -32,13 +32,13 @@ pub enum Action {
     DropSnapshot(u64),
 }
 
-/// The state of a member, as a start finds it in the files.
+/// The state that a member recovers from its files when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberState {
     pub hard_state: HardState,
     /// The index and term of the last snapshot record. The log need not have the entries up to it.
     pub start: (u64, u64),
-    /// The entries after `start`, each as its index, its term and a hash.
+    /// One `(index, term, hash)` for each log entry after `start`.
     pub log: Vec<(u64, u64, u64)>,
     /// The index of the snapshot in the file `db`. It may be ahead of `start`.
     pub snapshot: u64,
@@ -55,7 +55,7 @@ pub struct ExpectedStates {
 pub struct Bounds {
     /// The last state that is certainly durable.
     pub durable: usize,
-    /// The last state that was requested.
+    /// The last state that the script has asked the storage to write. It may not be durable yet.
     pub requested: usize,
     /// The index of the checkpoint that was being installed. The member may have its file, but not yet its snapshot
     /// record.

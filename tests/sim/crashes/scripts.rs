@@ -24,7 +24,7 @@ fn install_snapshot(history: &History, index: u64, term: u64) -> Persist {
 }
 
 pub fn append() -> Vec<Script> {
-    // There are batches of up to six sectors, and batches that change only a part of a sector.
+    // The value sizes are chosen so that some batches span up to six sectors, and others change only part of a sector.
     let history = Arc::new(History::new(&[(2, 40), (2, 700), (2, 30), (2, 900), (3, 400), (3, 500), (3, 450)]));
     let of = |indices: std::ops::RangeInclusive<u64>| history.entries(indices);
     let large = 1 << 14;

@@ -46,7 +46,8 @@ const ENDPOINT: &[(&str, &str)] = &[
 const SNAPSHOT: &[(&str, &str)] =
     &[(r#""size":"\d+(\.\d+)? [kM]?B""#, r#""size":BYTES"#), (r#""took":"[^"]+""#, r#""took":TIME"#)];
 
-/// Columns of `endpoint status`, `endpoint health` and `snapshot status`, and the shape of the values that are masked.
+/// The columns to mask in `endpoint status`, `endpoint health` and `snapshot status`. Each pair is a column name and a
+/// regex that a value must match to be masked.
 const COLUMNS: &[(&str, &str)] = &[
     ("VERSION", r"^\d+\.\d+\.\d+$"),
     ("DB SIZE", r"^\d+(\.\d+)? [kM]?B$"),

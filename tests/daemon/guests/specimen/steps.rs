@@ -63,7 +63,8 @@ fn count(file: &str) -> io::Result<()> {
     fs::write(file, vec![b'.'; start])
 }
 
-/// Waits until the wall clock has advanced by this many seconds, with `sleep`, a `condition` variable or a `timerfd`.
+/// Takes `METHOD SECONDS`, and waits until the wall clock has advanced by SECONDS. METHOD is `sleep`, `condition` (a
+/// condition variable) or `timerfd`.
 fn await_wall(arguments: &str) {
     let (way, seconds) = arguments.split_once(' ').unwrap();
     let zero = libc::timespec { tv_sec: 0, tv_nsec: 0 };
@@ -92,7 +93,7 @@ fn await_wall(arguments: &str) {
     println!("awake");
 }
 
-/// Prints a random number of the CPU, which no seed decides.
+/// Prints a random number from the CPU's `rdrand` instruction, which the simulation's seed does not control.
 #[cfg(target_arch = "x86_64")]
 fn rdrand() {
     let number: u64;

@@ -24,7 +24,7 @@ const PERMISSIONS_MAX: usize = 12;
 pub struct Calls {
     draw: Draw,
     requests: Requests,
-    /// Calls that are made before any further random ones.
+    /// A queue of prepared calls. No new random call is generated until it is empty.
     planned: VecDeque<Call>,
 }
 

@@ -36,7 +36,7 @@ struct Comparison {
     servers: [Server; 2],
     model: Model,
     signs_tokens: bool,
-    /// The user and the auth revision of each token, by the login that issued it.
+    /// Maps the id of each successful login call to the user and the auth revision of the token that it returned.
     logins: BTreeMap<u64, Identity>,
     calls: u64,
 }
@@ -99,7 +99,8 @@ impl Comparison {
             self.logins.insert(op.0, Identity { user: user.clone(), revision: users.revision });
         }
         let is_right = |outcome: &Outcome| match (outcome, call) {
-            // For these calls only the decision is compared here. Other tests compare the rest of the response.
+            // For these calls, only check that the model allows them too. Other tests compare the content of the
+            // responses.
             (Outcome::Ok(_), Call::Request(Request::Maintenance(_)) | Call::Watch(_) | Call::Root(_)) => {
                 right.1.is_ok()
             }

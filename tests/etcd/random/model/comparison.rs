@@ -13,7 +13,8 @@ use tokio::{net::TcpStream, time::timeout};
 use super::watches;
 use crate::etcd::random::requests::Requests;
 
-/// After each round of this many requests, watches of the uncompacted history are compared.
+/// The number of requests in a round. After each round, the test watches the uncompacted history and compares etcd's
+/// events with the model's.
 const ROUND: u64 = 2_000;
 /// This timeout only keeps the test from waiting forever.
 const ANSWER_BOUND: Duration = Duration::from_secs(60);
@@ -85,7 +86,8 @@ pub async fn connect(address: SocketAddr) -> Wire {
     Wire { channel: Channel::from(sender), origin: origin(address), op: OpId(0), requires_leader: false }
 }
 
-/// Returns the revision that the model expects in the response header, and the response that it expects.
+/// Runs the request on the model. Returns the expected revision in the response header, and the expected response.
+/// `outcome` is the real server's answer.
 pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Outcome) -> (i64, Result<Body, Refusal>) {
     let result = match request {
         Request::Concurrency(Concurrency::Lock { contender, .. }) => {

@@ -13,7 +13,7 @@ use detcd_world::seed::Seed;
 
 use self::edges::Edges;
 
-/// A TTL that is shorter than this many seconds is extended by the same number of seconds, so that no lease expires.
+/// This many seconds are added to every TTL that is below this value, so that no lease expires during the test.
 const EXTRA_TTL_SECONDS: i64 = 900;
 /// If there are more leases than this, one is revoked instead of granting another.
 const LEASES_MAX: usize = 12;

@@ -1,4 +1,5 @@
-//! Asks what only a simulated machine answers in a known way. These questions are for guests alone.
+//! Queries properties of the machine, such as its uptime and network interfaces. The results are predictable only on a
+//! simulated machine, so this code runs only as a guest and is not compared with Linux.
 use std::{
     env,
     ffi::CStr,
@@ -20,14 +21,14 @@ pub fn ask(question: &str) -> io::Result<()> {
         "order" => order()?,
         "permissions" => permissions(),
         "delay" => delay(),
-        // On Linux this call would wait for all disks of the host.
+        // `sync` is tested only in a guest, because on real Linux it would wait for all of the host's disks.
         "sync" => _ = must!(SYS_sync),
         _ => panic!("there is no question {question:?}"),
     }
     Ok(())
 }
 
-/// Prints the monotonic clock, and then the uptime as each of several paths gives it.
+/// Prints the monotonic clock. Then prints `/proc/uptime` several times, opening it through a different path each time.
 fn uptime() -> io::Result<()> {
     let mut time = [0_i64; 2];
     must!(SYS_clock_gettime, CLOCK_MONOTONIC, &mut time);
@@ -44,7 +45,8 @@ fn uptime() -> io::Result<()> {
     Ok(())
 }
 
-/// Prints for each name what libc finds, and the response code and the address that the name server sends.
+/// Resolves a few host names, both through libc and with a raw DNS query. Prints one line per name: the name, the
+/// address from libc, the DNS response code, and the address from the DNS reply.
 fn names() -> io::Result<()> {
     let settings = fs::read_to_string("/etc/resolv.conf")?;
     let server = settings.lines().find_map(|line| line.strip_prefix("nameserver ")).unwrap();
@@ -81,7 +83,7 @@ fn interfaces() {
     }
 }
 
-/// Lists a new folder twice.
+/// Creates a folder with twelve files and lists it twice, to show the order of its entries.
 fn order() -> io::Result<()> {
     fs::create_dir("folder")?;
     for name in 'a'..='l' {
@@ -96,7 +98,7 @@ fn order() -> io::Result<()> {
     Ok(())
 }
 
-/// Asserts what root may do, and what its child may no longer do as another user.
+/// Checks permissions, first as root and then in a child process that has switched to an ordinary user.
 fn permissions() {
     const USER: u32 = 70;
     const GROUP: u32 = 71;
@@ -143,7 +145,7 @@ fn permissions() {
     println!("status {}", reap(pid));
 }
 
-/// Prints the longest time in milliseconds that a trivial call has taken in one of two threads.
+/// Calls `getppid` repeatedly in two threads, and prints the duration of the slowest call in milliseconds.
 fn delay() {
     let timed_call = |_| {
         let began = Instant::now();

@@ -1,7 +1,7 @@
 //! Makes system calls and prints their results, so that a test can compare a guest with Linux.
 //!
-//! A case prints only what is the same on each Linux from 5.15 on, for each user, on ext4 and tmpfs, and under any
-//! load. A pause may therefore make one order of events likely, but the output must be the same in every order.
+//! The output of a test case must be the same on every Linux from 5.15 on, for every user, on ext4 and tmpfs, and under
+//! any load. A case may sleep to make one order of events likely, but its output must not depend on that order.
 #[macro_use]
 mod support;
 mod io;
@@ -14,7 +14,7 @@ use libc::*;
 
 use self::support::*;
 
-/// A case that takes longer than this is taken to hang.
+/// A case that runs longer than this counts as hung.
 const PATIENCE_MS: i32 = 300_000;
 
 /// Runs the cases whose names contain `filter`, each in a process and a folder of its own.
@@ -40,7 +40,8 @@ pub fn run(filter: &str) {
     }
 }
 
-/// Resets what depends on how the program was started. SIGPIPE stays ignored, as in each Rust program.
+/// Resets the state inherited from the parent process: descriptors, umask, core size limit, signal mask and signal
+/// actions. SIGPIPE stays ignored, as in every Rust program.
 fn forget_inheritance() {
     must!(SYS_close_range, 3, u32::MAX, 0);
     must!(SYS_umask, 0o022);

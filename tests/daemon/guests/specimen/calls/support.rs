@@ -1,6 +1,6 @@
-//! The tools with which the cases make calls and print results.
+//! Helpers that the test cases use to make system calls and print the results.
 //!
-//! Simple structures of the kernel are written as arrays. For example, a `timespec` is `[seconds, nanoseconds]`.
+//! Simple kernel structures are written as arrays. For example, a `timespec` is `[seconds, nanoseconds]`.
 use std::{
     ffi::CStr,
     io, mem, panic, ptr,
@@ -16,12 +16,12 @@ pub type Cases = &'static [(&'static str, fn())];
 pub const MOMENT: Duration = Duration::from_millis(20);
 /// A `timespec` of one millisecond.
 pub const BRIEF: [i64; 2] = [0, 1_000_000];
-/// A number of seconds that no case lives to see.
+/// One day in seconds, for timeouts that must not expire during a test case.
 pub const DAY: i64 = 86_400;
 pub const PAGE: usize = 4096;
 /// A descriptor that no case opens.
 pub const CLOSED: i32 = 60;
-/// An id above the highest that Linux gives to a process.
+/// A pid that is higher than any that Linux assigns.
 pub const NO_PROCESS: i32 = 1 << 30;
 /// An address at which nothing is mapped.
 pub const UNMAPPED: usize = 8;
@@ -39,13 +39,14 @@ macro_rules! cases {
 macro_rules! call {
     ($number:expr $(, $argument:expr)*) => {
         match ($number, &[$(Word::word($argument)),*]) {
-            // SAFETY: the cases follow the rule above, and the temporary values live until the end of the match.
+            // SAFETY: callers pass large enough `&mut` buffers for the kernel to write to, and the temporary values
+            // live until the end of the match.
             (number, words) => unsafe { raw(number, words) },
         }
     };
 }
 
-/// Makes a call that prepares a case, and panics if it fails.
+/// Makes a system call that must succeed, such as one that sets up a test case. Panics if it fails.
 macro_rules! must {
     ($($argument:expr),+) => { succeeded(call!($($argument),+)) };
 }
@@ -149,7 +150,7 @@ pub fn idle() {
     call!(SYS_nanosleep, &[DAY, 0]);
 }
 
-/// Waits for a child and returns its status, without the bit that tells of a core dump.
+/// Waits for a child and returns its wait status, with the core dump flag cleared.
 pub fn reap(pid: i32) -> i32 {
     let mut status = 0;
     must!(SYS_wait4, pid, &mut status);
@@ -173,7 +174,7 @@ pub fn until(mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Creates a file, and returns a descriptor that is at its beginning.
+/// Creates a file with this content, and returns a descriptor positioned at offset 0.
 pub fn file(name: &CStr, content: &str) -> i32 {
     let fd = must!(SYS_open, name, O_RDWR | O_CREAT | O_TRUNC, 0o666);
     must!(SYS_pwrite64, fd, content, content.len(), 0);
@@ -196,7 +197,7 @@ pub fn put(fd: i32, text: &str) -> i64 {
     call!(SYS_write, fd, text, text.len())
 }
 
-/// Returns the text that a call writes into a buffer of 256 bytes, or else its errno.
+/// Passes a buffer of 256 bytes to `call`. Returns the text that the call has written, or the errno if it fails.
 pub fn text(call: impl FnOnce(&mut [u8]) -> i64) -> Result<String, i64> {
     let mut buffer = [0; 256];
     let result = call(&mut buffer);
@@ -234,12 +235,13 @@ pub fn events(fd: i32) -> i16 {
     events_within(fd, ALL_EVENTS, 0)
 }
 
-/// Waits for one of the events, an error or a hangup. Even on loopback, a packet may arrive after its call returns.
+/// Waits for one of these poll events, an error or a hangup. Waiting is necessary because even on loopback, a packet
+/// may arrive after the call that sent it has returned.
 pub fn await_events(fd: i32, events: i16) -> i16 {
     events_within(fd, events, -1)
 }
 
-/// Maps a page for the rest of the process, and returns its first word.
+/// Maps a page that is never unmapped, and returns a reference to its first 32 bits.
 pub fn map(flags: i32, fd: i32) -> &'static AtomicU32 {
     let address = call!(SYS_mmap, 0, PAGE, PROT_READ | PROT_WRITE, flags, fd, 0);
     succeeded(address);
@@ -265,7 +267,8 @@ pub fn pending() -> u64 {
     set
 }
 
-/// Waits for a blocked signal. In the `siginfo_t`, word 2 is the code, 4 the sender, and 6 the value or status.
+/// Waits for a blocked signal, and returns its `siginfo_t` as an array. Index 2 is `si_code`, 4 is `si_pid`, and 6 is
+/// `si_value` or `si_status`.
 pub fn await_signal(signal: i32) -> [i32; 32] {
     let mut info = [0; 32];
     must!(SYS_rt_sigtimedwait, &bit(signal), &mut info, 0, 8);
@@ -282,7 +285,7 @@ pub fn set_action(signal: i32, handler: usize, flags: i32) {
 
 static HANDLED: AtomicU32 = AtomicU32::new(0);
 
-/// Installs a handler that counts for [`handled`].
+/// Installs a signal handler that counts its calls. [`handled`] returns the count.
 pub fn count_signal(signal: i32, flags: i32) {
     extern "C" fn count(_: i32) {
         HANDLED.fetch_add(1, SeqCst);

@@ -14,7 +14,7 @@ struct Output(Vec<(String, &'static str)>);
 impl Output {
     fn hide(&mut self, id: i64, name: &'static str) {
         let hexadecimal = format!("{id:x}");
-        // Keys are printed as lists of bytes.
+        // The id may also occur inside a key, and `Debug` prints keys as lists of bytes.
         let bytes = format!("{:?}", hexadecimal.as_bytes()).trim_matches(['[', ']']).to_owned();
         self.0.extend([id.to_string(), (id as u64).to_string(), bytes, hexadecimal].map(|id| (id, name)));
     }

@@ -114,7 +114,7 @@ fn watched_files() {
     show!(SYS_inotify_rm_watch, fd, watch);
     show!(SYS_inotify_rm_watch, fd, watch);
     show!(SYS_read, fd, &mut 0, 4);
-    // An event with a short name fills this buffer.
+    // This buffer holds exactly one `inotify_event` with a short name, so each read returns one event.
     let mut event = [0_u32; 8];
     while show!(SYS_read, fd, &mut event, 32) > 0 {
         let [watch, kind, cookie, length, name, ..] = event;

@@ -72,7 +72,8 @@ fn option(fd: i32, level: i32, name: i32) -> i32 {
     value
 }
 
-/// Waits until the connection has ended. The call for an option waits until the kernel has finished with the packet.
+/// Waits until the connection has ended, and returns the socket's poll events. The `setsockopt` call is only a barrier:
+/// it blocks until the kernel has finished processing the packet that ended the connection.
 fn await_end(fd: i32) -> i16 {
     await_events(fd, 0);
     must!(SYS_setsockopt, fd, SOL_TCP, TCP_NODELAY, &1, 4);
@@ -88,7 +89,7 @@ fn binding() {
         show!(SYS_bind, second, &address, 16);
         must!(SYS_setsockopt, second, SOL_SOCKET, SO_REUSEADDR, &1, 4);
         show!(SYS_bind, second, &address, 16);
-        // Each address of loopback has its own ports.
+        // The same port is still free on another loopback address.
         address[7] = 213;
         show!(SYS_bind, second, &address, 16);
         see!(name(SYS_getsockname, second) == address);
@@ -131,7 +132,8 @@ fn connecting() {
 }
 
 fn nothing_listens() {
-    // The accepted socket keeps other programs from getting the port.
+    // Get a port without a listener. The accepted socket stays open after the listener is closed, which keeps other
+    // programs from taking the port.
     let listener = listening();
     client_of(listener);
     let server = must!(SYS_accept, listener);
@@ -180,7 +182,8 @@ fn a_full_socket_stays_full_when_bytes_arrive() {
     must!(SYS_setsockopt, listener, SOL_SOCKET, SO_RCVBUF, &4096, 4);
     let client = client_of(listener);
     let server = must!(SYS_accept, listener);
-    // The peer's buffer is so small that late acknowledgements cannot free enough of this one.
+    // Fill the client's send buffer. The server's receive buffer is much smaller, so late ACKs cannot free enough space
+    // to make the client writable again.
     must!(SYS_setsockopt, client, SOL_SOCKET, SO_SNDBUF, &100_000, 4);
     while call!(SYS_sendto, client, &[0_u8; PAGE], PAGE, MSG_DONTWAIT) > 0 {}
     see!(put(server, "x"), await_events(client, POLLIN), events(client));
@@ -218,7 +221,7 @@ fn waiting_connections_are_one_edge() {
     let listener = listening();
     let epoll = must!(SYS_epoll_create1, 0);
     for _ in 0..3 {
-        // Once a byte is acknowledged, the listener has the connection.
+        // Send a byte and wait for its ACK, which proves that the connection is in the listener's accept queue.
         let client = client_of(listener);
         let mut unacknowledged = put(client, "x") as i32;
         until(|| must!(SYS_ioctl, client, TIOCOUTQ, &mut unacknowledged) == 0 && unacknowledged == 0);
@@ -243,7 +246,7 @@ fn a_read_outlives_its_descriptor() {
     let server = must!(SYS_accept, listener);
     see!(clients.map(|client| put(client, "a")), await_events(server, POLLIN));
     let close = || {
-        // Once the reader has taken the first byte, it is known to be inside its call.
+        // Wait until the reading thread has consumed the first byte, which proves that it is inside `recvfrom`.
         until(|| events(server) & POLLIN == 0);
         must!(SYS_close, server);
         clients.map(|client| put(client, "bc"))
@@ -262,6 +265,6 @@ fn datagrams() {
     see!(sender == name(SYS_getsockname, near));
     show!(SYS_recvfrom, far, &mut 0, 2, MSG_DONTWAIT);
     see!(dial(near, far), put(near, ""), take(far), put(near, &"x".repeat(65_508)));
-    // A socket that is connected to another one keeps its port, but refuses the datagram.
+    // Connect `far` to a third socket. It keeps its port, but now refuses datagrams from `near`.
     see!(dial(far, bound(SOCK_DGRAM)), put(near, "x"), await_events(near, POLLIN), take(near), events(near));
 }

@@ -1,4 +1,4 @@
-//! The cases for calls on descriptors, files and sockets.
+//! Test cases for system calls on descriptors, files and sockets.
 mod contents;
 mod descriptors;
 mod inet;

@@ -1,4 +1,4 @@
-//! Creates, finds and removes names. See `path_resolution(7)`, `rename(2)` and `getdents(2)`.
+//! Creates, looks up and removes directory entries. See `path_resolution(7)`, `rename(2)` and `getdents(2)`.
 use std::{
     env,
     ffi::{CStr, CString},
@@ -86,7 +86,8 @@ fn listing() {
     must!(SYS_mkdir, c"b", 0o700);
     must!(SYS_symlink, c"a", c"c");
     let folder = must!(SYS_open, c".", O_RDONLY);
-    // An entry with a short name fills this buffer. Its type is at byte 18, and its name follows.
+    // This buffer holds exactly one `linux_dirent64` with a short name. The file type is at byte 18, and the name
+    // follows it.
     let mut entry = [0_u8; 24];
     show!(SYS_getdents64, fd, &mut entry, 24);
     show!(SYS_getdents64, folder, &mut entry, 8);

@@ -1,4 +1,4 @@
-//! Uses pipes with and without a name. See `pipe(7)` and `fifo(7)`.
+//! Uses anonymous and named pipes. See `pipe(7)` and `fifo(7)`.
 use libc::*;
 
 use crate::calls::support::*;
@@ -29,7 +29,7 @@ fn a_full_pipe() {
     show!(SYS_write, writer, &[0_u8; 5000], 5000);
     see!(events(writer), put(writer, "x"));
     show!(SYS_read, reader, &mut [0_u8; 5000], 5000);
-    // A short write is atomic.
+    // A write of up to `PIPE_BUF` bytes is atomic, so writing two bytes fails if only one fits.
     show!(SYS_write, writer, &[0_u8; 4095], 4095);
     see!(put(writer, "xy"));
 }

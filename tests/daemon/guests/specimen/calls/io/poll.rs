@@ -101,7 +101,7 @@ fn ready_descriptors_take_turns() {
     let fds = [1, 1].map(|count| must!(SYS_eventfd, count));
     see!(fds.map(|fd| control(epoll, EPOLL_CTL_ADD, fd, EPOLLIN)));
     see!(ready(epoll, 1) != ready(epoll, 1));
-    // A copy keeps a closed descriptor in the list.
+    // A closed descriptor stays in epoll's interest list as long as a duplicate of it is open.
     must!(SYS_dup, fds[0]);
     see!(fds.map(|fd| call!(SYS_close, fd)), ready(epoll, 4));
 }

@@ -49,7 +49,7 @@ fn modes() {
     see!(call!(SYS_chmod, c"a", 0o601), mode());
     see!(call!(SYS_fchmod, fd, 0o602), mode());
     see!(call!(SYS_fchmodat, AT_FDCWD, c"a", 0o603), mode());
-    // Linux has this call since 6.6.
+    // `ENOSYS` is accepted too, because `fchmodat2` was added in Linux 6.6.
     see!(call!(SYS_fchmodat2, AT_FDCWD, c"a", 0o604, 0) == -i64::from(ENOSYS) || mode() == S_IFREG | 0o604);
 }
 
@@ -96,7 +96,8 @@ fn times_that_follow_changes() {
     until(|| put(fd, "x") == 1 && modified() != before);
 }
 
-/// This case asserts and prints nothing, because tmpfs has such attributes only since Linux 6.6.
+/// This case uses assertions instead of printing its results. The output would depend on the host, because tmpfs
+/// supports `user.*` attributes only since Linux 6.6.
 fn extended_attributes() {
     let fd = file(c"a", "");
     let name = c"user.a";

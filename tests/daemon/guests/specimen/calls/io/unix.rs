@@ -103,7 +103,8 @@ fn passed_descriptors() {
     let mut control = [0; 8];
     receive(&mut control);
     see!(control, take(control[4]), call!(SYS_fcntl, control[4], F_GETFD), take(far));
-    // A descriptor stays open on its way, and is closed if the receiver has no room for it.
+    // A descriptor sent with `SCM_RIGHTS` stays open while it is in transit. It is closed if the receiver's control
+    // buffer has no room for it.
     let [reader, writer] = new_pipe(0);
     see!(send(writer), call!(SYS_close, writer), events(reader));
     receive(&mut []);

@@ -1,4 +1,4 @@
-//! Waits for words of memory. See `futex(2)`, `set_tid_address(2)` and `get_robust_list(2)`.
+//! Waits on futexes. See `futex(2)`, `set_tid_address(2)` and `get_robust_list(2)`.
 use std::{
     sync::{
         Condvar, Mutex,

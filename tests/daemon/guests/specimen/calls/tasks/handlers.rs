@@ -10,7 +10,7 @@ use crate::calls::support::*;
 
 cases![actions, an_alternate_stack, restarts, vector_registers_survive_a_handler, a_handler_repairs_a_fault];
 
-/// What a handler has found.
+/// Signal handlers store their observations here, so that the test case can print them afterwards.
 static NOTES: [AtomicUsize; 3] = [const { AtomicUsize::new(0) }; 3];
 
 fn raise(signal: i32) -> i64 {
@@ -76,7 +76,7 @@ fn restarts() {
         put(writer, "x")
     };
     see!(woken_by(interrupt, || take(reader)));
-    // The signal repeats, because the first one may come before a call waits.
+    // Use a periodic timer, because a single SIGALRM might arrive before the call that it should interrupt has blocked.
     must!(SYS_setitimer, ITIMER_REAL, &[[0_i64, 10_000]; 2]);
     must!(SYS_setsockopt, socket, SOL_SOCKET, SO_RCVTIMEO, &[DAY, 0], 16);
     let mut left = [0_i64; 2];
@@ -131,7 +131,8 @@ fn a_handler_repairs_a_fault() {
     };
     set_action(SIGSEGV, repair as *const () as usize, SA_SIGINFO);
     see!(load(), NOTES);
-    // A fault kills if its signal is blocked. The host is not to collect a core dump.
+    // A segmentation fault kills the process if SIGSEGV is blocked. Clear the dumpable flag first, so that the host
+    // does not collect a core dump.
     must!(SYS_prctl, PR_SET_DUMPABLE, 0);
     mask(SIG_BLOCK, SIGSEGV);
     see!(reap(child(|| _ = load())));

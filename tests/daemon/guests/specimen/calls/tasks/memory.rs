@@ -60,7 +60,7 @@ fn shared_segments() {
     see!(status(), put(writer, "abc"));
     reap(child(|| see!(call!(SYS_read, reader, call!(SYS_shmat, id, 0, 0), 3), status())));
     see!(call!(SYS_write, writer, address, 4), take(reader));
-    // Linux may release the memory of a child after it has reported its end.
+    // Wait until the child's attachment is gone. Linux may report a child's exit before it releases the child's memory.
     until(|| status().2 == 1);
     show!(SYS_shmdt, address);
     show!(SYS_shmdt, address);

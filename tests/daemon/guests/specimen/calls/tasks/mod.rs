@@ -1,4 +1,4 @@
-//! The cases for calls on processes, signals, memory and time.
+//! Test cases for system calls on processes, signals, memory and time.
 mod futex;
 mod handlers;
 mod memory;

@@ -1,4 +1,4 @@
-//! Asks for users, limits and scheduling. See `credentials(7)`, `getrlimit(2)` and `sched(7)`.
+//! Queries user ids, resource limits and scheduling settings. See `credentials(7)`, `getrlimit(2)` and `sched(7)`.
 use libc::*;
 
 use crate::calls::support::*;
@@ -99,9 +99,9 @@ fn own_ids() {
     let count = must!(SYS_getgroups, 0, 0);
     see!(must!(SYS_getgroups, count, &mut vec![0; count as usize][..]) == count);
     show!(SYS_getgroups, -1, 0);
-    // Only root gets as far as the check of the address.
+    // Root gets `EFAULT` for the bad address. Other users get `EPERM` before the address is checked.
     see!([EPERM, EFAULT].contains(&(-call!(SYS_setgroups, 1, UNMAPPED) as i32)));
-    // The first call fails, and reports the version that the second one uses.
+    // The first `capget` fails and writes the supported version into `header`. The second call uses that version.
     let mut header = [0_u32; 2];
     for _ in 0..2 {
         see!(call!(SYS_capget, &mut header, &mut [0_u32; 6]), header);
