@@ -60,7 +60,7 @@ pub fn run_with(config: Config, host: Host, stop: Stop, wrap: Wrap<'_>) -> Local
 }
 
 async fn run(config: Config, host: Host, stop: Stop, wrap: Wrap<'_>) -> ExitReason {
-    // A member may be stopped while it reads its log or looks for its cluster.
+    // Watch `stop` during startup too, so that a member can be stopped while it reads its log or looks for its cluster.
     let stop = stop.shared();
     let Started { mut driver, handle, shutdown } = match select(pin!(start(&config, &host, wrap)), stop.clone()).await {
         Either::Left((Ok(started), _)) => started,
@@ -175,7 +175,8 @@ async fn start(config: &Config, host: &Host, wrap: Wrap<'_>) -> Result<Started, 
 /// etcd, or created when the member joined.
 fn beginning(metadata: Metadata, recovered: &Recovered) -> Beginning {
     let state = &recovered.snapshot.0;
-    // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
+    // A log that is still in term 1 belongs to a cluster that was just bootstrapped or restored, because the first
+    // election raises the term.
     if recovered.hard_state.term == Term(1) {
         Beginning::WithCluster(state.store.revision().0)
     } else if state.membership.get(metadata.member).is_some_and(Member::has_run) {

@@ -66,7 +66,7 @@ fn nested_operations(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(
             Some(Request::RequestRange(op)) => range(op)?,
             Some(Request::RequestDeleteRange(op)) => delete(op)?,
             Some(Request::RequestTxn(nested)) => nested_operations(nested, ops_max - most, depth - 1)?,
-            // etcd returns the same error for an operation without content.
+            // etcd also answers "key not found" to an empty operation.
             None => return Err(RequestError::KeyNotFound),
         }
     }

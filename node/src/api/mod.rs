@@ -247,8 +247,9 @@ impl Api {
         if self.overview.status().leader.0 == 0 { Err(status::status(RequestError::NoLeader)) } else { Ok(()) }
     }
 
-    /// Waits until this member knows its first leader since it started. etcd does not serve clients before that. If
-    /// such a request failed instead, every restart would end the watches of kube-apiserver.
+    /// Waits until this member has learned of a leader for the first time since it started. etcd does not serve clients
+    /// before that point. If requests that require a leader failed instead of waiting, every restart would end the
+    /// watches of kube-apiserver.
     async fn first_leader(&self) {
         let end = self.host.clock.now() + Duration::from_millis(self.overview.limits.request_timeout_ms);
         while !self.overview.has_known_leader() && self.host.clock.now() < end {

@@ -3,7 +3,7 @@
 use super::web::pages;
 use crate::{api, peers};
 
-/// Returns the paths of the JSON gateway behind `/v3/`, each with the method that it calls.
+/// Returns a `(path, gRPC method)` pair for each route of the JSON gateway. The paths are relative to `/v3/`.
 pub fn gateway() -> &'static [(&'static str, &'static str)] {
     api::web::gateway::ROUTES
 }

@@ -253,9 +253,9 @@ impl Config {
         }
     }
 
-    /// Returns the time within which a peer's machine must accept a connection. It does not include the TLS handshake,
-    /// which has a separate timeout, so the `Host` applies it. A request for a peer's list of members must be answered
-    /// completely within this time.
+    /// Returns the timeout for connecting to a peer. It covers only the TCP connect and not the TLS handshake, which
+    /// has its own timeout; that is why the `Host` enforces it. The same duration also limits a whole request for a
+    /// peer's list of members.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
     }

@@ -326,7 +326,7 @@ impl Driver {
         if self.exit.is_none() {
             let (member, cluster) = (self.handle.member, self.handle.cluster);
             self.exit = Some(ExitReason::Failed(Failure::Removed { member, cluster }));
-            // A request whose waiter is dropped fails with "server stopped".
+            // Dropping the waiters makes all pending requests fail with "server stopped".
             self.waiters.clear();
             self.grace = Some(self.host.clock.sleep(ANSWER_GRACE));
         }
@@ -462,7 +462,7 @@ impl Driver {
         let last = self.exit.is_some();
         self.flushed |= last;
         let mut storage = self.storage.take().expect("only a write under way takes the storage");
-        // All entries of a checkpoint must be in the log before it is installed.
+        // Write all batches before installing a checkpoint, because the log must have every entry that it covers.
         let takes_all = last || self.checkpoints.has_written();
         let batches = if takes_all { std::mem::take(&mut self.unwritten) } else { self.next_batches() };
         self.writing_until = batches.iter().rev().find(|batch| batch.sync).map(|batch| batch.id);

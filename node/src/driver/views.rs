@@ -1,5 +1,5 @@
-//! The views of the state that the driver gives to readers. A view includes everything that this member had answered
-//! before the reader asked for it.
+//! Gives readers views of the driver's state. A view reflects every request that this member had answered before the
+//! reader asked for the view.
 use std::{collections::VecDeque, sync::Arc};
 
 use detcd_core::{

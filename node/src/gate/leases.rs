@@ -35,7 +35,8 @@ pub struct ListedLease {
 }
 
 impl Gate {
-    /// Checks that the caller may make this call, which only the leader can answer.
+    /// Checks that the caller may renew the lease or ask for its remaining time. The call itself must then go to the
+    /// leader.
     pub async fn admit_lease_call(
         &self,
         who: &Credentials,
@@ -49,7 +50,8 @@ impl Gate {
         Ok(AdmittedCall { id, call })
     }
 
-    /// Reads a lease linearizably. The caller must have permission to read its keys in that same state.
+    /// Reads a lease's TTL and keys linearizably. Fails unless the caller may read all of those keys. The lease and the
+    /// permissions are taken from the same view.
     pub async fn list_lease(&self, who: &Credentials, id: LeaseId) -> Result<ListedLease, RequestError> {
         let view = Box::pin(self.read_across_elections(Action::Administer)).await?;
         let caller = self.decide(&view.auth, &view.leases, who, Action::Inspect)?;

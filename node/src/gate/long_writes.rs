@@ -40,8 +40,8 @@ impl Gate {
         self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
     }
 
-    /// Waits for the permit to decode a transaction with many operations, whose message has this many bytes. It does
-    /// not check permissions, because in etcd the errors of an invalid transaction come before permission errors.
+    /// Waits for a permit to decode a transaction with many operations. `bytes` is the size of its message. Permissions
+    /// are not checked yet, because etcd reports an invalid transaction before it reports a permission error.
     pub async fn wait_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodePermit, RequestError> {
         let queue = Queue::Decode { bytes, is_anonymous: self.is_anonymous(who) };
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);

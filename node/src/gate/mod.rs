@@ -164,8 +164,9 @@ impl Gate {
         self.decide(&view.auth, &view.leases, who, action)
     }
 
-    /// Waits until this member's own state is recent enough to check permissions. After a start the member replays old
-    /// states, in which other permissions held, and it may not know that the last entries are committed.
+    /// Waits until this member's own state is recent enough for permission checks. After a start, the member replays
+    /// its log and so passes through old states with outdated permissions. It may also not know yet that its last
+    /// entries are committed.
     async fn ready(&self) -> Result<(), RequestError> {
         if self.handle.has_caught_up() {
             return Ok(());
@@ -234,7 +235,8 @@ impl Gate {
         Ok(Admitted { caller, command })
     }
 
-    /// Checks that the caller is root, for a change that is not a command.
+    /// Checks that the caller is root. This is for changes that are not proposed as a `Command`, such as a conf change
+    /// or a leader transfer.
     pub async fn admit_root(&self, who: &Credentials) -> Result<Root, RequestError> {
         self.decide_change(who, Action::Administer, self.decides_for_root()).await.map(|_| Root(()))
     }
@@ -247,8 +249,9 @@ impl Gate {
         !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
     }
 
-    /// Checks the permissions for a change. This member may lag, so it refuses nothing until it has caught up with the
-    /// leader.
+    /// Checks that the caller may make a change. If `own_state_suffices`, this member's local users and roles can
+    /// permit the change. They never deny it, because they may be outdated: a denial is always based on a linearizable
+    /// read.
     async fn decide_change(
         &self,
         who: &Credentials,

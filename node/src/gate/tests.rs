@@ -90,7 +90,8 @@ impl Member {
         Member { gate, ann, login, before, preview, after: Arc::new(state) }
     }
 
-    /// Returns the error of the call, and whether it has waited for the long command.
+    /// Runs the call to completion, standing in for the driver. Returns the call's error, if any, and whether the call
+    /// had to wait for the long command.
     fn run<T>(&self, call: impl Future<Output = Result<T, RequestError>>) -> (Option<RequestError>, bool) {
         let mut call = pin!(call);
         let mut cx = Context::from_waker(Waker::noop());
@@ -143,7 +144,7 @@ fn a_put_with_a_new_token_waits_for_a_long_command_only_if_the_preview_denies_it
         let member = Member::new();
         member.run(member.gate.admit(&member.ann, put(KEYS[0], lease)))
     };
-    // A put with the fourth lease is denied when it is applied.
+    // Lease 4 is left out, because a put with that lease is denied later, when it is applied.
     assert_eq!([1, 2, 3].map(admit), EXPECTED[..3]);
 }
 

@@ -23,7 +23,7 @@ impl Budget {
         Budget { free: Arc::new(Semaphore::new(total as usize)), total }
     }
 
-    /// Waits for this many units. Callers get them in the order in which they asked.
+    /// Acquires this many units, waiting if necessary. Callers are served first come, first served.
     pub async fn acquire(&self, units: usize) -> Permit {
         let permit = self.free.clone().acquire_many_owned(self.capped(units)).await;
         Permit(permit.expect("the semaphore is never closed"))

@@ -3,8 +3,8 @@
 use detcd_core::{limits::ANSWER_RECORDS_MAX, state_machine::Response as Outcome};
 use tonic::Status;
 
-/// Reads the deferred ranges, and adds their number of records to `records`. That number is limited, because nested
-/// transactions could ask for all keys thousands of times.
+/// Replaces each deferred range in `outcome` with its result, and adds the number of records read to `records`. Fails
+/// if that total gets too high, because nested transactions could ask for all keys thousands of times.
 pub fn read_all(outcome: &mut Outcome, records: &mut usize) -> Result<(), Status> {
     match outcome {
         Outcome::Txn { responses, .. } => {

@@ -110,7 +110,7 @@ impl FairQueue {
 
     /// Runs one round after another, until nothing waits.
     async fn run(self) {
-        // `begun` is the time at which the measured rounds began, and the thread's CPU time at that moment. The first
+        // `begun` holds `(clock time, thread CPU time)` from the start of the rounds that are being measured. The first
         // round is not measured, because it is usually the only one.
         let mut begun: Option<(Duration, Duration)> = None;
         loop {

@@ -199,7 +199,7 @@ mod tests {
         let other = unsent.for_connection();
         let answer = other.room(UNSENT_BYTES_PER_CONNECTION_MAX).now_or_never().expect("its own room");
         assert!(other.room(1).now_or_never().is_none());
-        // The last chunk keeps the room.
+        // The memory stays reserved until the answer's last chunk is dropped.
         let chunk = Arc::new(answer).chunk(vec![7]);
         assert!(other.room(1).now_or_never().is_none());
         drop(chunk);

@@ -60,7 +60,8 @@ impl Default for WriteQueues {
 }
 
 impl WriteQueues {
-    /// Waits until a request that takes this much `memory` may proceed. Fails at once if too much is already waiting.
+    /// Waits in `queue` until the request may proceed. `memory` is the number of bytes that the request holds while it
+    /// waits. Fails with `TooManyRequests` if the queue has no room for those bytes, or if `timeout` resolves first.
     pub async fn wait(
         &self,
         queue: Queue,

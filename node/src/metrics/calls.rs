@@ -229,7 +229,8 @@ struct RequestBody {
     messages: Messages,
 }
 
-/// Counts the messages of a request, if it may have more than one.
+/// Wraps the request body of a bidirectional stream so that its messages are counted. Other bodies are returned
+/// unchanged.
 pub fn count_messages(metrics: &Arc<Metrics>, method: Method, body: Body) -> Body {
     match METHODS[method.0].1 {
         "bidi_stream" => {
@@ -330,7 +331,8 @@ impl Calls {
             "# HELP grpc_server_handled_total Counts the gRPC calls that have ended, with any status code.\n\
              # TYPE grpc_server_handled_total counter"
         );
-        // As in etcd, every code has its series from the start. Otherwise `rate()` would miss the first error.
+        // As in etcd, export a series for every status code, even while its count is 0. Otherwise `rate()` would miss
+        // the first error.
         for (labels, handled) in LABELS.iter().zip(&self.handled) {
             for (code, count) in GRPC_CODES.iter().zip(handled) {
                 out.extend(["grpc_server_handled_total{grpc_code=\"", code, "\",", labels, "} "]);

@@ -411,7 +411,7 @@ impl Metrics {
         });
         let help = "Counts the results of each check of `/livez` and `/readyz`.";
         metric("etcd_server_healthchecks_total", COUNTER, help, counts.collect());
-        // No scrape fails, but etcd has these series from its start.
+        // Scrapes never fail here. The series for 500 and 503 are exported only because etcd always exports them.
         let scrapes = [(200, self.scrapes.load(Relaxed)), (500, 0), (503, 0)];
         let scrapes = scrapes.map(|(code, count)| (format!("code=\"{code}\""), count)).into();
         let help = "Counts the scrapes of `/metrics`, not including the current one.";

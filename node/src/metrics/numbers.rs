@@ -110,7 +110,7 @@ impl Metrics {
 }
 
 fn number(out: &mut String, name: &str, kind: &str, help: &str, value: &AtomicU64) {
-    // The revision of the last compaction is -1 if there was none.
+    // Print the value as signed, because the compaction revision is -1 before the first compaction.
     let value = value.load(Relaxed) as i64;
     let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
 }

@@ -121,7 +121,8 @@ pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut
     }
 }
 
-/// Writes the snapshot metrics for one direction. `direction` and `label` are the words that etcd's metrics use.
+/// Writes the metrics for either sent or received snapshots. `direction` is part of the metric names, such as `send`.
+/// `label` is the name of the label that holds the peer's id.
 fn render_snapshots(
     peers: &BTreeMap<MemberId, Arc<Traffic>>,
     direction: &str,

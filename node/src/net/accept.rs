@@ -9,7 +9,8 @@ use crate::runtime::{
 /// The pause after `accept` fails, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts connections for as long as the node runs. `from` says in log lines who connects, such as "a client".
+/// Accepts connections and passes each to `serve`, for as long as the node runs. `from` describes the remote side for
+/// log lines, for example "a client".
 pub async fn accept(listener: &mut dyn Listener, clock: &dyn Clock, from: &str, mut serve: impl FnMut(Io, Origin)) {
     loop {
         match listener.accept_with_origin().await {

@@ -21,7 +21,8 @@ const LONG_BYTES_MAX: usize = 120 << 10;
 /// A write of more bytes than this is not copied into the batch.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
-/// A byte stream whose writes are sent at the end of the poll at the latest. Flushing it does nothing.
+/// A byte stream that buffers writes, and sends them no later than the end of the task's current poll. Flushing it does
+/// nothing.
 pub struct BatchedWrites<T>(Arc<Mutex<Stream<T>>>);
 
 /// A clone refers to the same stream.
@@ -135,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes the parts of one step in one poll, and flushes after each.
+    /// Writes one step per poll. A step is a list of byte strings, and each of them is written and flushed separately.
     async fn write(mut stream: BatchedWrites<tokio::io::DuplexStream>, steps: &[&[&[u8]]]) {
         for step in steps {
             for part in *step {

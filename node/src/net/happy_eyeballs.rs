@@ -51,7 +51,8 @@ mod tests {
 
     use super::*;
 
-    /// Tries these addresses. `silent` never answers, `refused` fails, and any other one answers.
+    /// Runs `first_answer` with a fake connection attempt for each address. The address `silent` never answers,
+    /// `refused` fails, and any other succeeds.
     async fn try_all(addresses: &[&'static str]) -> Option<Result<&'static str, String>> {
         let attempts = addresses.iter().enumerate().map(|(number, &address)| match address {
             "silent" => Box::pin(pending()) as BoxFuture<'_, _>,

@@ -17,8 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::http2::frames::Parser;
 use crate::runtime::host::{Clock, Io, Sleep};
 
-/// A connection that fails with [`io::ErrorKind::TimedOut`] if the other side does not show in time whether it speaks
-/// HTTP/1 or HTTP/2. hyper waits for that without a limit; for everything later it has timeouts.
+/// A connection that fails with [`io::ErrorKind::TimedOut`] if the other side takes too long to send the first bytes,
+/// which tell HTTP/1 from HTTP/2. hyper has timeouts for all later stages, but would wait for these bytes forever.
 pub struct NotSilent {
     io: Io,
     parser: Parser,

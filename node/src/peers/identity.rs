@@ -52,7 +52,8 @@ pub enum Conflict {
     FirstRevision { own: i64, theirs: i64 },
 }
 
-/// A conflict with a peer, and when it was seen, by this member's clock.
+/// A conflict with a peer. `first` and `last` are the times at which it was first and last observed, by this member's
+/// clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
     conflict: Conflict,
@@ -113,7 +114,8 @@ fn parse(header: &str) -> Option<Identities> {
 /// Compares what a peer's request or answer says with what this member remembers. Raft messages may be exchanged with
 /// the peer only if this returns `Ok`.
 pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), String> {
-    // A peer of another cluster, such as one that was started with wrong flags, says nothing about this cluster.
+    // Skip the comparison if the peer sends no identities, or belongs to another cluster (for example because it was
+    // started with wrong flags). Another cluster's identities say nothing about this one.
     if !headers.contains_key(IDENTITIES) || cluster_id(headers) != Some(context.cluster) {
         return Ok(());
     }
@@ -129,7 +131,8 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
 }
 
-/// Makes the comparison of [`check`] for a member that is not running yet.
+/// Compares the identities in a peer's headers with those that this member remembers, and returns any conflict. Unlike
+/// [`check`], it can be called before the member is running.
 pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers: &HeaderMap) -> Option<Conflict> {
     find_conflict(own, directory, first_revision(headers), peer, &known_to(headers))
         .or_else(|| never_ran(own, directory, headers))

@@ -121,9 +121,11 @@ fn own_id(
     Ok(*id)
 }
 
-/// Fails if a peer knows that this member has run before, or is in a cluster that this member should join. Returns the
-/// data directories that the peers know. A peer that does not answer proves nothing: data directories are compared
-/// again before the first raft message.
+/// Asks the peers whether this member may bootstrap a new cluster. Fails if a peer knows that this member has run
+/// before, or if a peer is in an existing cluster that this member should join. Otherwise returns the data directory
+/// identities that the peers know.
+///
+/// Peers that do not answer are skipped. The identities are compared again before the first raft message.
 pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata) -> Result<Identities, Failure> {
     let (urls, deadline) = (other_urls(config), deadline(config, host));
     loop {
@@ -171,7 +173,7 @@ fn sorted(urls: &[String]) -> Vec<String> {
 struct Answer {
     cluster: ClusterId,
     members: Vec<Member>,
-    /// The data directories that the peer knows. Empty if the peer is an etcd.
+    /// The data directory identities that the peer knows. Empty if the peer runs etcd.
     identities: Identities,
 }
 

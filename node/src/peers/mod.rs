@@ -308,8 +308,9 @@ pub struct Peers {
     /// Members to which a message was dropped. The replica is told only at the next tick, because it would otherwise
     /// resend the message at once.
     unreachable: Vec<MemberId>,
-    /// Clients' proposals for a leader that has no stream from this member yet. After a start it takes a moment until
-    /// all members are connected. Raft resends all other messages, but not these.
+    /// Client proposals that cannot be forwarded yet, because the leader has not opened its stream from this member.
+    /// That happens briefly after a start. Proposals are kept because, unlike other messages, raft does not resend
+    /// them.
     proposals: Vec<WaitingProposal>,
     /// Whether this member has recorded that a quorum accepted its data directory.
     was_accepted: bool,

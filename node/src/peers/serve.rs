@@ -218,7 +218,7 @@ async fn answer(context: &Context, route: Route, request: Request<Incoming>) -> 
             Err((StatusCode::NO_CONTENT, String::new()))
         }
         Route::Hash => {
-            // etcd compares the cluster only if the request names one.
+            // Like etcd, check the cluster id only if the request has one.
             if request.headers().contains_key("X-Etcd-Cluster-ID") {
                 check_cluster_id(context, request.headers())?;
             }
@@ -271,7 +271,8 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
             return Err((StatusCode::PRECONDITION_FAILED, reason));
         }
     };
-    // Right after its start this member does not know its peers yet. The leader sends the snapshot again.
+    // A member that has just started may not know the sender yet. Refusing is harmless, because the leader sends the
+    // snapshot again.
     let unknown = || (StatusCode::SERVICE_UNAVAILABLE, "error sender not found\n".to_owned());
     let peer = from.and_then(|from| context.peer(from)).ok_or_else(unknown)?;
     check_identity(context, request.headers(), &peer)?;
@@ -302,8 +303,8 @@ async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejectio
 /// Promotes a learner for another member's client, because only the leader knows whether the learner has caught up.
 async fn promote(context: &Context, headers: &HeaderMap, learner: MemberId) -> Result<Answer, Rejection> {
     let gate = Gate::new(context.handle.clone(), &context.host);
-    // The certificate name needs no proof, because a caller that can use the peer port and knows the cluster id can
-    // also send log entries.
+    // Trust the forwarded certificate name without proof. A caller that can use the peer port and knows the cluster id
+    // could send log entries anyway.
     let trusts_name = context.handle.issuer.config.trusts_certificates && check_cluster_id(context, headers).is_ok();
     let who = promote::credentials(headers, trusts_name);
     let promoted = async { gate.change(&gate.admit_root(&who).await?, ConfChange::Promote(learner), TraceId(0)).await };

@@ -156,8 +156,8 @@ pub trait Threads: Send + Sync + 'static {
         super::tasks::spawn(connection);
     }
 
-    /// Runs a long computation. A read gives way to the node's own thread if there are too few cores. Previews and
-    /// writes keep their priority, because other calls wait for them.
+    /// Runs a long computation on another thread. Reads run at low priority, so that the node's own thread comes first
+    /// when cores are scarce. Previews and writes run at normal priority, because other calls wait for them.
     fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>);
 }
 
@@ -223,7 +223,7 @@ pub enum Profile {
 pub struct Memory {
     pub used: u64,
     pub max: u64,
-    /// The place where the limit is set.
+    /// The name of the setting that imposes the limit, such as `memory.max`. It appears in messages to the operator.
     pub limit: String,
 }
 

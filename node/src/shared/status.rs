@@ -123,8 +123,8 @@ impl Overview {
         if status.leader != MemberId(0) {
             self.shared.has_known_leader.store(true, Ordering::Relaxed);
         }
-        // It is enough to compare the status, because everything else that is published changes only when the applied
-        // index does.
+        // Publish only if the status has changed. The status includes the applied index, and the other published fields
+        // change only when that index does.
         if status != self.status() {
             self.shared.published.store(Arc::new(Published::new(status, state)));
         }

@@ -65,8 +65,8 @@ impl Checkpoints {
         if applied == in_use || self.snapshots.is_damaged() {
             return self.snapshots.is_damaged();
         }
-        // `db` is still marked as complete, as it was when the member last stopped. Write a checkpoint to replace it,
-        // because a copy of it would pass for a backup although it will soon lack newer writes.
+        // `db` still looks like the complete backup that it was when the member last stopped, but it will soon lack
+        // newer writes. Replace it with a checkpoint, so that a copy of it is not mistaken for a backup.
         if self.snapshots.claims_to_be_complete() {
             return true;
         }
@@ -139,7 +139,7 @@ impl Checkpoints {
         }
     }
 
-    /// Learns from the storage's events whether the checkpoint was installed.
+    /// Ends the checkpoint in progress if `event` reports that it was installed or has failed.
     pub fn observe(&mut self, event: &NodeEvent, now: Millis) {
         match event {
             NodeEvent::CheckpointDone { .. } => self.stage = Stage::Idle,

@@ -44,9 +44,8 @@ use crate::{
 /// The number of its own runs (starts of the member) that a directory remembers. Once it has forgotten any runs, it can
 /// no longer tell that it is an older copy, so it accepts any run that a peer remembers for it.
 const RUNS_MAX: usize = 1_000;
-/// The number of runs (starts of the member) that a directory remembers in addition to [`RUNS_MAX`] while no quorum
-/// accepts it. Beyond this number, it drops a run from the middle of the additional runs, because no peer knows that
-/// run.
+/// While no quorum accepts the directory, it remembers up to this many runs (starts of the member) in addition to
+/// [`RUNS_MAX`]. If there are more, one from the middle of these extra runs is dropped, because no peer knows it.
 const UNACCEPTED_RUNS_MAX: usize = 200;
 
 /// The identity of a data directory: the directory's random id, and the random id of one run (one start of its member).
@@ -300,9 +299,11 @@ impl DirectoryId {
         self.content.lock().peers.iter().map(|(member, identity)| (MemberId(*member), *identity)).collect()
     }
 
-    /// Records the identities in `told` of members that are not known yet, and the current run of `sender`. These
-    /// records are durable when this returns `Ok(true)`. Returns `false`, and remembers nothing, if one of the members
-    /// is already known with another directory. Forgets removed members, because their ids are never reused.
+    /// Stores what is new in `told`, the identities that a peer has reported: those of members that were not known yet,
+    /// and the current run of `sender`. Also forgets removed members, because their ids are never reused.
+    ///
+    /// Returns `Ok(true)` once the changes are durable. The exception is a full disk, on which a known peer's new run
+    /// is skipped. Returns `Ok(false)` and stores nothing if a member is already known with a different directory.
     pub(crate) async fn remember(
         &self,
         told: &Identities,
@@ -369,9 +370,10 @@ impl DirectoryId {
         self.sync_dir().await
     }
 
-    /// The previous process put the file in place with a rename. This makes that rename durable. If that process's
-    /// directory sync failed, another sync helps only after the source or target name of the rename has changed again.
-    /// So this creates the temporary file before it syncs.
+    /// Makes the previous process's rename of the file durable.
+    ///
+    /// Syncing the directory is not enough. If that process's directory sync failed, a later sync writes the rename
+    /// only after its source or target name has changed again. So the temporary file is created first.
     async fn sync_name(&self) -> io::Result<()> {
         self.create_temporary().await?;
         self.sync_dir().await

@@ -19,8 +19,8 @@ pub async fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
             }
         }
     }
-    // The lowest existing directory may not be durable yet: a process may have created it and been killed before the
-    // sync.
+    // Sync the parent of the deepest directory that already exists. An earlier process may have created that directory
+    // and been killed before it made it durable.
     if let Some(parent) = lowest.and_then(Path::parent) {
         match disk.sync_dir(parent).await {
             // Without permission to read the parent, this member cannot have created anything in it.

@@ -78,7 +78,7 @@ pub struct Storage {
 #[derive(Default)]
 pub struct WriteResult {
     pub events: Vec<NodeEvent>,
-    /// Segments that may be removed: sequence number and path.
+    /// The `(sequence number, path)` of each WAL segment that may now be removed.
     pub obsolete: Vec<(u64, PathBuf)>,
 }
 

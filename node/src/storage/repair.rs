@@ -146,7 +146,7 @@ impl RepairTarget {
         let _ = self.disk.remove(&last).await; // The file may not exist.
         let noted =
             async { self.disk.open(&last, Open::Create).await?.write_sync(0, wall.as_secs().to_string().into()).await };
-        // A member must be able to start on a full disk.
+        // Only log the error, because a member must be able to start on a full disk.
         if let Err(error) = noted.await {
             tracing::warn!(target: "repair", path = %last.display(), %error, "cannot note the time of the repair");
         }

@@ -1,5 +1,5 @@
-//! Says what would go wrong if this member took the place of the etcd with the same flags. That etcd keeps running
-//! during the check, which changes nothing.
+//! Checks what would go wrong if detcd replaced a running etcd member and used the same flags. The check changes
+//! nothing, and etcd keeps running during it.
 use std::time::Duration;
 
 use detcd_core::{
@@ -39,9 +39,9 @@ const BASE_MEMORY_BYTES: u64 = 256_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     Fine(String),
-    /// The move works, but the operator must know this.
+    /// detcd can replace the etcd member, but there is something that the operator should know.
     Warning(String),
-    /// The move would fail, or do harm.
+    /// Replacing the etcd member with detcd would fail or do harm.
     Problem(String),
 }
 

@@ -132,8 +132,8 @@ async fn fetch(
     }
 }
 
-/// Returns whether the source's data can be trusted: a quorum has the same data, or all other voters do. Otherwise
-/// wrong data could gain a quorum.
+/// Returns whether a snapshot fetched from `source` can be trusted. It can if a quorum has the same data, or if all
+/// voters except this member do. Without this check, a repair could spread wrong data to a quorum.
 async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapshot) -> bool {
     let copy::Asker { host, config, ids, .. } = asker;
     let (store, membership) = (snapshot.0.store.clone(), &snapshot.0.membership);

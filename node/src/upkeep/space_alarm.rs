@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
 /// The next check runs early once the data has grown by `1 / GROWTH_DIVISOR` of the memory limit.
 const GROWTH_DIVISOR: u64 = 128;
-/// The number of consecutive checks at which memory must be in use before it counts as permanently used.
+/// Memory counts as permanently used once it has been in use for this many consecutive checks.
 const LASTING_CHECKS: usize = 300;
 /// The number of bytes of memory that the trees of the store need for a record, beyond what the quota counts.
 const TREE_BYTES: u64 = 16;
@@ -120,7 +120,8 @@ impl MemoryNeeds {
         self.beside_data.push_back(used.saturating_sub(data));
         let beside_data = *self.beside_data.iter().min().expect("this check is among them");
         let loading = data + records * LOADER_BYTES;
-        // A follower serves from its old data until it has loaded the leader's snapshot.
+        // A member with peers needs memory for two copies of the data, because it keeps serving the old copy while it
+        // loads a leader's snapshot.
         let (needed, purpose) = match has_peers {
             true => (used.min(beside_data + data) + loading, "to load a leader's snapshot beside its own data"),
             false => (beside_data + loading, "to load its data at a start"),

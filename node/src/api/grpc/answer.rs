@@ -20,7 +20,7 @@ use crate::proto::{
 
 /// An answer is sent in chunks of this size.
 pub const CHUNK_BYTES: usize = 64 << 10;
-/// Lists of records with more bytes than this are encoded while they are sent.
+/// A list of records that is larger than this many bytes is encoded lazily, while the answer is being sent.
 const LIST_BYTES: usize = 128;
 /// A message of a streamed range ends once its keys and values have reached this many bytes.
 const STREAMED_BYTES: usize = 512 << 10;
@@ -54,7 +54,8 @@ struct Records {
 }
 
 impl Records {
-    /// Returns the fields of a record that the client gets. The value is left out if the client asked for keys only.
+    /// Returns the record's fields as they are sent to the client. The value is left out if the client asked for keys
+    /// only.
     fn fields<'a>(&self, record: &'a Record) -> Fields<'a> {
         let fields = record.fields();
         if self.keys_only { Fields { value: &[], ..fields } } else { fields }
@@ -265,8 +266,8 @@ impl Answer {
         parts + self.len().min(2 * (CHUNK_BYTES + longest))
     }
 
-    /// Takes the next chunk, with `start` in front of it. Returns `None` at the end. A chunk exceeds [`CHUNK_BYTES`] by
-    /// at most one record, or by the fields between two long lists of records.
+    /// Returns the bytes of `start` followed by the next chunk of the answer, or `None` if nothing is left. A chunk may
+    /// exceed [`CHUNK_BYTES`], but only by one record, or by the fields between two long lists of records.
     pub fn next_chunk(&mut self, start: &[u8]) -> Option<Vec<u8>> {
         self.parts.front()?;
         let mut chunk = Vec::with_capacity(start.len() + self.len().min(CHUNK_BYTES + CHUNK_BYTES / 4));

@@ -1,7 +1,7 @@
-//! A gRPC call, from the path of its request to the status of its response.
+//! Handles a gRPC call: routes the request by its path, and puts the response's status into grpc-go's form.
 //!
-//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do: deadlines
-//! and limits.
+//! tonic's generated services run directly on hyper, so this module enforces the deadlines and limits that tonic's own
+//! transport would.
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use detcd_core::{error::RequestError, limits::KEYLESS_MESSAGE_BYTES_MAX};
@@ -56,7 +56,7 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     let response = if may_wait_twice { in_one_timeout(api, request) } else { call_service(api, request) };
     let response = match timeout {
         None => response.await,
-        // The client ends the call itself at its deadline.
+        // The client rarely sees this error, because it ends the call itself when its deadline passes.
         Some(timeout) => match select(response, timeout).await {
             Either::Left((response, _)) => response,
             Either::Right(..) => Status::deadline_exceeded("context deadline exceeded").into_http(),
@@ -69,8 +69,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     }
 }
 
-/// Returns whether the call may wait twice: for this member's first leader, and then for a quorum. It is false for
-/// calls that wait for a lock or an election, because they have no timeout.
+/// Returns whether the call may have to wait twice: first until this newly started member learns of a leader, and then
+/// for a quorum. Always false for `Lock` and `Campaign`, which have no timeout.
 fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
     let path = request.uri().path();
     !api.overview.has_known_leader()
@@ -160,7 +160,7 @@ fn service_of(path: &str) -> &str {
     path.trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
-/// Returns the value of `grpc-timeout`: up to eight digits and a unit.
+/// Parses the `grpc-timeout` header, whose value is up to eight digits and a unit, such as `500m`.
 pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -47,7 +47,7 @@ pub fn with_subtype(asked: &HeaderValue) -> Option<HeaderValue> {
     }
 }
 
-/// Returns a response that has only this status.
+/// Builds a trailers-only response, which carries a status and no message.
 pub fn only<B: Default>(status: Status) -> Response<B> {
     let mut response = status.into_http();
     rewrite_status(response.headers_mut(), true);

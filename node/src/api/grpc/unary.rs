@@ -22,7 +22,7 @@ use crate::long_work::{
     unsent::Room,
 };
 
-/// Each message begins with a byte that tells whether it is compressed, and its length in four bytes.
+/// The size of the prefix of a gRPC message: a one-byte compression flag and a four-byte length.
 pub const PREFIX_BYTES: usize = 5;
 /// If a client leaves while its answer holds more memory than this, another thread frees the answer.
 const DISCARDED_BYTES: usize = 64 << 10;
@@ -227,7 +227,7 @@ impl http_body::Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        // The client may have left with most of the answer unsent.
+        // If the client has disconnected, most of a large answer may still be here. Free it on another thread.
         if self.long.is_some() && self.answer.memory() > DISCARDED_BYTES {
             background::discard(std::mem::take(&mut self.answer));
         }

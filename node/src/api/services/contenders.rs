@@ -30,7 +30,7 @@ use crate::{
     runtime::{host::BoxFuture, tasks},
 };
 
-/// The TTL of the lease that is granted to a client that brings none, in seconds (etcd's value).
+/// If a client's request names no lease, the member grants one with this TTL, in seconds (etcd's value).
 const LEASE_TTL: i64 = 60;
 
 /// A client that holds or waits for a lock or an election, identified by its key.
@@ -69,7 +69,8 @@ pub fn without_code(error: Status) -> Status {
 }
 
 impl Api {
-    /// Puts the client's key, unless it exists. If `lease` is 0, a new lease is granted.
+    /// Makes the client a contender for `name` by creating the key `NAME/LEASE`, unless that key already exists. If
+    /// `lease` is 0, a new lease is granted first.
     pub async fn enter(&self, who: &Credentials, name: &[u8], lease: i64, value: Bytes) -> Result<Entry, Status> {
         let lease = self.lease_or_new(who, lease).await?;
         let key: Bytes = [name, b"/", hexadecimal(lease).as_bytes()].concat().into();
@@ -138,7 +139,7 @@ impl Api {
     ) -> Result<(ResponseHeader, bool, Option<Record>), Status> {
         let (header, outcome) = self.apply(who, Command::Txn(txn), trace).await.map_err(status)?;
         let Outcome::Txn { succeeded, responses } = outcome else { unreachable!("not the outcome of a transaction") };
-        // The result is already there, because reading a single key is never deferred to another thread.
+        // There is no `DeferredRange` to handle, because reading a single key is never deferred to another thread.
         let record = responses.into_iter().find_map(|response| match response.response {
             Outcome::Range { result, .. } => result.records.into_iter().next(),
             _ => None,
@@ -175,7 +176,8 @@ impl Api {
         let created = contender.created;
         loop {
             let (view, range) = (self.gate.linearizable_view(who, Action::Read(&keys)).await?, keys.clone());
-            // Another call with the same lease may have created the key anew, behind other contenders.
+            // Compare the create revision too. Another call with the same lease may have recreated the key, which puts
+            // it behind other contenders.
             let has_key = view.store.get(&contender.key).is_some_and(|record| record.created() == created);
             // Search on another thread, because there may be very many keys below a short name.
             let (last, now) = background::run(move || {

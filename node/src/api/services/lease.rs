@@ -150,8 +150,8 @@ impl Api {
         self.send(Answer::encoded(response.encode_to_vec()).followed_by(keys.encoded())).await
     }
 
-    /// Only the remaining time comes from the leader. The keys come from the same state in which the caller's
-    /// permissions on them were checked.
+    /// Asks the leader for the lease's remaining time. With `with_keys`, it also lists the lease's keys. They are read
+    /// on this member, from the view of the store that is also used to check the caller's permissions.
     async fn time_to_live(
         &self,
         who: &Credentials,

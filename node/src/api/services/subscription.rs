@@ -13,7 +13,8 @@ use crate::gate::{Credentials, Gate, Watches};
 /// The changes of a range of keys, from a revision on.
 pub struct Subscription {
     watches: Watches,
-    /// Events that were taken from `watches`, each with the revision of the store when it was sent.
+    /// The events that were taken from `watches` but not yet returned. Each is paired with the store's revision at the
+    /// time when the event was sent.
     events: VecDeque<(Revision, Event)>,
 }
 

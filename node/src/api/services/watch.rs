@@ -114,7 +114,7 @@ struct WatchStream {
     fragmented: BTreeSet<WatchId>,
     /// The encoded events collected so far, for each watch that is waiting for the rest of a revision.
     incomplete: BTreeMap<WatchId, Vec<Bytes>>,
-    /// The parts of messages that are sent next, each as one frame.
+    /// The HTTP/2 frames to send next. A long message spans several of them.
     frames: VecDeque<Bytes>,
     /// The short messages that follow `frames`. Several share one frame, because clients that use hyper accept only a
     /// few short frames.
@@ -481,7 +481,7 @@ mod tests {
         assert_eq!(poll(&mut stream), (Poll::Pending, 1), "the hub must hear that it may go on");
     }
 
-    /// Events of one revision, with values of this length.
+    /// Builds the events of one revision. `values` has the length of each event's value.
     fn events(values: &[usize], is_complete: bool) -> Payload {
         let mut store = Store::default();
         let mut writer = store.write();

@@ -44,13 +44,14 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     }
     let is_for_gateway = api.web.has_gateway && gateway::has(request.uri().path());
     if is_for_gateway && api.certificate_name.is_some() && api.overview.auth().is_enabled() {
-        // etcd refuses this too. A browser would present its certificate on behalf of any web site that sends a
-        // request.
+        // Like etcd, refuse to identify a gateway client by its certificate. A browser would present its certificate on
+        // behalf of any web site that sends a request.
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return plain(StatusCode::BAD_REQUEST, text.to_owned());
     }
     let origin = match request.headers().get(ORIGIN) {
-        // Allow no other path, because with TLS a browser speaks HTTP/2, and a web site could then use it to call gRPC.
+        // Send no CORS headers for any other path. With TLS a browser speaks HTTP/2, so they would let a web site call
+        // gRPC.
         _ if !is_for_gateway && !pages::has(request.uri().path()) => None,
         _ if is_listed(&api.web.origins, "*") => Some(HeaderValue::from_static("*")),
         Some(origin) if origin.to_str().is_ok_and(|origin| is_listed(&api.web.origins, origin)) => Some(origin.clone()),

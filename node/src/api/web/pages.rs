@@ -217,8 +217,8 @@ async fn run_checks(
     )
 }
 
-/// Healthy if no alarm is raised and a linearizable read succeeds. With `serializable=true` in the query a local read
-/// is enough, and `exclude=NOSPACE` ignores that alarm.
+/// Answers `/health`. The member is healthy if no alarm is raised and a linearizable read succeeds. With
+/// `serializable=true` in the query, a local read is enough. `exclude=NOSPACE` ignores that alarm.
 async fn health(handle: &Handle, query: &str) -> Response<Body> {
     let serializable = query.split('&').any(|pair| pair == "serializable=true");
     let ignored: Vec<_> = query.split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();

@@ -40,8 +40,7 @@ struct Requests {
     decoder: Decoder<'static>,
     /// The encoder for rewritten headers. It exists only if the first authority was invalid.
     encoder: Option<Encoder<'static>>,
-    /// The header block that is being received, as a tuple: the head of its first frame, its frames exactly as they
-    /// arrived, and the block's payload without the framing.
+    /// The header block that is being received: `(head of the first frame, raw frames, payload without framing)`.
     block: Option<(Head, BytesMut, BytesMut)>,
 }
 

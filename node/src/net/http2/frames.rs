@@ -53,7 +53,8 @@ pub struct Parser {
     head: [u8; HEAD_BYTES],
 }
 
-/// Bytes that arrived together, and belong to one frame, to the preface, or to another protocol.
+/// A run of bytes from a single read. It lies within one frame or within the preface, unless the connection does not
+/// speak HTTP/2.
 #[derive(Debug, Clone, Copy)]
 pub struct Piece {
     pub len: usize,

@@ -152,7 +152,8 @@ impl LeaseClient {
             }
         };
         let answer = read_answer(answer, ANSWER_BYTES_MAX).await?;
-        // A member that is starting gives this answer, and would keep giving it on this connection.
+        // A member answers 503 while it is starting, and would keep doing so on this connection. So use a new
+        // connection next time.
         if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
             self.forget(&connection);
         }

@@ -31,7 +31,7 @@ pub async fn keep_probing(context: Context, peer: Arc<Peer>) {
     let mut connection = None;
     while !peer.gone.load(Relaxed) {
         clock.sleep(INTERVAL).await;
-        // A failure is ignored here, because the stream of raft messages reports what is wrong.
+        // Ignore a failed probe. If the peer is unreachable, the code that dials its raft stream logs the reason.
         if let Ok((open, took)) = in_time(&context.host, INTERVAL, probe(&context, &peer, connection.take())).await {
             peer.traffic.round_trip(took);
             connection = Some(open);

@@ -18,7 +18,8 @@ use crate::{
     runtime::host::Host,
 };
 
-/// The header with the name in the client's certificate. etcd passes on only tokens.
+/// The header that forwards the common name from the client's certificate. It is specific to detcd: etcd forwards only
+/// tokens.
 const CERTIFICATE_NAME: &str = "X-Detcd-Certificate-Name";
 /// The leader's errors that are recognised by the text of its answer, because they have no HTTP status of their own.
 const TOLD_BY_TEXT: [RequestError; 7] = {

@@ -25,8 +25,8 @@ const ORDER_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
     pub by: OrderedBy,
-    /// Identifies the run of the member's process whose data was compared. If the member has restarted since, it
-    /// ignores the order, because it may already be repaired.
+    /// The id of the target member's process at the time when its data was compared. The id changes at each start. A
+    /// member that has restarted since then ignores the order, because it may already be repaired.
     pub run: u64,
 }
 

@@ -37,7 +37,8 @@ struct Queue {
     is_within_parts: bool,
     /// The newest queued bytes, which are sent after `parts`. Small messages are appended here.
     bytes: Vec<u8>,
-    /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
+    /// The id of the connection that sends the queued messages, or 0 if none is open. A new connection replaces the old
+    /// one.
     connection: u64,
     connections: u64,
     /// Whether there was activity since the last tick: either the peer took something from the queue, or a message was
@@ -130,7 +131,7 @@ impl Outgoing {
         Body { peer: peer.clone(), connection }
     }
 
-    /// Returns the number of connections so far, or `None` while one is open.
+    /// If no connection is open, returns how many have been opened so far. Otherwise returns `None`.
     pub fn connections_if_none_is_open(&self) -> Option<u64> {
         let queue = self.queue.lock();
         (queue.connection == 0).then_some(queue.connections)
@@ -146,8 +147,9 @@ impl Outgoing {
         self.waker.wake();
     }
 
-    /// Sends a keep-alive after a third of `silence_ticks` without a message. Ends the connection if the peer has taken
-    /// nothing for all of `silence_ticks`.
+    /// Checks the connection for inactivity. If the queue has been idle for `silence_ticks / 3` ticks, sends a
+    /// keep-alive. If messages are waiting and the peer has read nothing for `silence_ticks` ticks, closes the
+    /// connection.
     pub fn tick(&self, silence_ticks: u64) {
         let mut queue = self.queue.lock();
         if queue.connection == 0 {

@@ -125,11 +125,12 @@ const ALL: u64 = u64::MAX;
 /// The interval at which the sender checks whether the transfer is making progress.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Completes when no answer can be expected any more:
-/// - no data moved for too long; after the last piece the peer gets more time, because it checks the snapshot;
-/// - the peer's process restarted. The connection does not show that if the peer's machine lost power after the last
-///   piece;
-/// - the peer connected again after the last piece, because the disconnection before that may have lost the answer.
+/// Resolves with an error when the sender should give up on a snapshot transfer. There are two cases:
+/// - No data has moved for too long. After the last piece a longer timeout applies, because the peer is checking the
+///   snapshot. But if the peer has reconnected since that piece, the short timeout applies again, because its answer
+///   may have been lost.
+/// - The peer's process has restarted. The connection itself does not reveal this if the peer's machine lost power
+///   after the last piece.
 async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError {
     let clock = &context.host.clock;
     let (run, start) = (peer.incoming.run.lock().clone(), clock.now());

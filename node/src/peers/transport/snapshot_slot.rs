@@ -1,5 +1,5 @@
-//! Lets one snapshot be received at a time. A snapshot of a later term takes the slot from one of an earlier term,
-//! because the earlier leader is no longer the leader.
+//! Ensures that only one snapshot is received at a time. A snapshot from a later term preempts one from an earlier
+//! term, whose sender is no longer the leader.
 use detcd_core::types::Term;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

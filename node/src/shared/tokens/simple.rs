@@ -14,8 +14,8 @@ const CHECKED_AT_ONCE: usize = 4;
 pub struct SimpleTokens {
     /// The TTL of a token. `None` if this member issues another kind of token.
     ttl: Option<Duration>,
-    /// Log-ins up to this index are being replayed after a restart. They give no valid token, because their tokens may
-    /// have expired long ago.
+    /// The commit index at the member's start. Log-ins up to this index are only being replayed, so their tokens are
+    /// not accepted: they may have expired long ago.
     old_until: Index,
     known: Mutex<Known>,
 }
@@ -56,7 +56,8 @@ impl SimpleTokens {
     }
 
     pub fn add(&self, login: Arc<Login>, now: Duration) {
-        // A log-in without a secret comes from an etcd member that issues JWTs.
+        // Skip log-ins that are only being replayed, and log-ins without a secret. The latter come from etcd members
+        // that issue JWTs.
         let Some(ttl) = self.ttl.filter(|_| login.index > self.old_until && !login.secret.is_empty()) else { return };
         let Known { logins, next } = &mut *self.known.lock();
         for _ in 0..CHECKED_AT_ONCE {

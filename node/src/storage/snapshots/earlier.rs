@@ -29,8 +29,9 @@ pub fn is_checksum_file(name: &str) -> bool {
     name.ends_with(".db.xxh3")
 }
 
-/// Checks the file `name` in `dir`. `found` is its actual checksum, `state_machine` is its content, and `names` lists
-/// all files in `dir`. If there is no checksum file for its index, nothing can be checked.
+/// Verifies the snapshot file `name` in `dir` against its separate checksum files. `found` is the snapshot's computed
+/// checksum, `state_machine` is its content, and `names` lists all files in `dir`. Succeeds if there is no checksum
+/// file for the snapshot's index.
 pub async fn check(
     disk: &dyn Disk,
     dir: &Path,

@@ -49,8 +49,8 @@ impl NewFile {
         Ok(NewFile { file, offset: 0, checksum: Checksum::default() })
     }
 
-    /// Reserves space. That fails at once if the disk is too full, and it spares the WAL's fsyncs from waiting for the
-    /// metadata of a growing file.
+    /// Preallocates `len` bytes. That way a full disk is noticed at once, and the WAL's fsyncs do not have to wait for
+    /// the metadata updates of a growing file.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
         self.file.allocate(len).await
     }

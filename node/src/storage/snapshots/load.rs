@@ -108,7 +108,8 @@ pub async fn verify(disk: &dyn Disk, path: &Path) -> Result<(), Failure> {
     check_sum(&*file, path, FileChecksum::default(), reader.used_bytes(), reader.transaction()).await.map(drop)
 }
 
-/// Verifies the checksum of a file that detcd wrote. Returns the value for [`Loaded::unchecked`].
+/// Verifies the checksum stored in a file that detcd wrote. If the file is from an earlier release and stores none,
+/// returns the computed checksum for [`Loaded::unchecked`].
 async fn check_sum(
     file: &dyn File,
     path: &Path,

@@ -132,7 +132,7 @@ impl Snapshots {
         }
         let temporary = names.iter().filter(|name| name.starts_with("tmp") || name.starts_with("db.tmp"));
         snapshots.shared.unfinished.lock().extend(temporary.cloned());
-        // A process may have renamed files and been killed before the sync.
+        // Sync the directory, because an earlier process may have renamed files and been killed before its own sync.
         snapshots.disk.sync_dir(dir).await.map_err(|error| failed("sync", dir, error))?;
         let mut found: Vec<_> = names.iter().filter_map(|name| snap::parse_name(name)).collect();
         found.sort();
@@ -153,8 +153,8 @@ impl Snapshots {
         Ok((snapshots, valid))
     }
 
-    /// Removes the files that earlier processes left unfinished. Call it after the checks, because a member that
-    /// refuses to start promises that it has changed nothing.
+    /// Removes the files that earlier processes left unfinished. Call this only after the data directory has passed its
+    /// startup checks, because a member that refuses to start must leave the directory unchanged.
     pub(crate) async fn remove_temporary_files(&self) -> Result<(), Failure> {
         let dir = &self.dir;
         let names = std::mem::take(&mut *self.shared.unfinished.lock());
@@ -263,7 +263,8 @@ impl Snapshots {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
 
-    /// Reads `db` again and compares its checksum. After an error a checkpoint is due, which replaces the file.
+    /// Rereads `db` and verifies its checksum. On an error the file is marked as damaged, which triggers a checkpoint
+    /// that replaces it.
     pub async fn verify(&self) -> Result<(), Failure> {
         if self.index_in_use() == Index(0) {
             return Ok(());
@@ -339,9 +340,10 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Writes a checkpoint under temporary names, durably. Removes the files if that fails. If `clock` is given, it
-    /// pauses after each chunk for as long as the chunk took. `None` is for the last checkpoint before the member
-    /// stops.
+    /// Writes a checkpoint's files under temporary names and syncs them. Removes them if that fails.
+    ///
+    /// With a `clock`, the write is throttled: after each chunk it pauses for as long as the chunk took. Pass `None`
+    /// for the last checkpoint before the member stops.
     pub async fn write_checkpoint(&self, snapshot: Snapshot, clock: Option<&dyn Clock>) -> io::Result<Written> {
         let names = ["db", "snap"].map(|kind| self.temporary_name(kind));
         let result = self.write_files(snapshot, &names, clock).await;

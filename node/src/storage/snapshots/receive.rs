@@ -123,7 +123,8 @@ async fn store(
     Ok(Snapshot(Box::new(loaded.state_machine)))
 }
 
-/// Gives the files the names under which a restart finds them.
+/// Writes the `.snap` file of a received snapshot. Then renames both temporary files to the names that a restart looks
+/// for, `TERM-INDEX.snap` and `INDEX.snap.db`.
 async fn keep(snapshots: &Snapshots, [db, snap]: &[String; 2], snapshot: &Snapshot) -> io::Result<()> {
     let (record, dir, disk) = (record_of(&snapshot.0), &snapshots.dir, &snapshots.disk);
     let (db, snap) = (dir.join(db), dir.join(snap));

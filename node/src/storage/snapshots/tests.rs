@@ -232,9 +232,9 @@ async fn a_checkpoint_pauses_after_each_chunk_for_as_long_as_it_took() {
     let millisecond = Duration::from_millis(1);
     let large = pauses(20_000, millisecond).await;
     assert!(large.len() >= 2 && large.iter().all(|pause| *pause == millisecond), "{large:?}");
-    // There is only one chunk, and no pause after the last.
+    // This snapshot fits in one chunk, and the writer does not pause after the last chunk.
     assert!(pauses(5, millisecond).await.is_empty());
-    // The disk was stalled. A pause of the same length would not help.
+    // If a chunk takes a minute, the disk has stalled. Pausing for just as long would not help, so the pause is capped.
     assert!(pauses(20_000, Duration::from_secs(60)).await.iter().all(|pause| *pause == PAUSE_MAX));
 }
 

@@ -47,7 +47,7 @@ struct OpenSegment {
     file: Arc<dyn File>,
     path: PathBuf,
     length: usize,
-    /// The range of the file that is needed to read the next frame. It starts at that frame.
+    /// The byte range of the file that must be read in order to parse the next frame. The frame begins at `next.start`.
     next: Range<usize>,
     /// The pieces of the segment that were read so far. They are collected only for the last segment.
     pieces: Vec<Piece>,

@@ -42,7 +42,7 @@ struct Log {
     entries: VecDeque<Entry>,
 }
 
-/// Bytes of a segment. All offsets are those in the segment.
+/// A slice of a WAL segment. All offsets count from the start of the segment.
 pub struct Part {
     pub bytes: Bytes,
     /// The offset at which `bytes` begin. It is always the start of a sector.
@@ -53,7 +53,8 @@ pub struct Part {
 }
 
 pub enum Progress {
-    /// The next part must include this range, as far as the file has it. The next frame is at its start.
+    /// More bytes are needed. The next part must cover this byte range of the segment, or reach the end of the file.
+    /// The next frame begins at the start of the range.
     Needs(Range<usize>),
     /// The records of the segment end at this offset.
     EndsAt(usize),
@@ -73,7 +74,8 @@ struct LogStart {
 /// crash has left only the record, the log continues as if the record did not exist.
 struct PendingRecord {
     record: WalSnapshot,
-    /// The offset of the record in the last segment, and the checksum up to there.
+    /// The record's offset in the last segment, and the running CRC of the records before it. `None` if the record is
+    /// in an earlier segment.
     position: Option<(usize, u32)>,
     /// The log as it was before this record. It is set if that log belongs to another history, so that the record
     /// invalidated it. The log is restored if the record is dropped.
@@ -89,8 +91,8 @@ impl Replay {
         }
     }
 
-    /// Reads a part of a segment. The last segment ends at a torn record, or at a snapshot record without its commit
-    /// index.
+    /// Replays the records in one part of a segment. In the last segment, a torn record counts as the end of the log,
+    /// and so does a snapshot record whose commit index is missing.
     pub(super) fn part(&mut self, part: &Part, is_last: bool) -> Result<Progress, Damage> {
         let mut reader = Reader::at(&part.bytes, part.next - part.offset, self.read_any.then_some(self.crc));
         let mut is_cut = false;

@@ -131,7 +131,8 @@ impl Segment<'_> {
     pub async fn rewrite_tail(&self, tail: &Tail) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {
-                // The last process may have filled the disk with a part of the next segment.
+                // Free some space and retry. The previous process may have filled the disk with the unfinished
+                // temporary file of the next segment.
                 Segment { sequence: self.sequence + 1, ..*self }.remove_temporary().await?;
                 self.create_temporary().await?
             }

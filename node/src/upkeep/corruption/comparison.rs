@@ -36,9 +36,11 @@ pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
 }
 
 impl Comparison {
-    /// Sorts the members whose hashes can be compared into groups with the same data. If there are several groups, the
-    /// group with a quorum of the voters has the right data. `is_ahead` says whether a member has revisions that the
-    /// member `first` should also have, but lacks.
+    /// Groups the members by their hashes, leaving out hashes that cannot be compared. If there are several groups, the
+    /// one with a quorum of the voters has the right data.
+    ///
+    /// `own` is the hash of the member `first`, and `answers` has the hashes of the others. `is_ahead` says whether an
+    /// answer shows revisions that `first` should have but lacks.
     pub fn new(
         membership: &Membership,
         (first, own): (MemberId, PeerHash),
@@ -99,7 +101,7 @@ impl Comparison {
         self.is_same(member) && membership.voters().filter(|voter| self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Returns whether the other voters include a quorum with the same data, so that this member is not needed.
+    /// Returns whether the voters with the right data form a quorum even without `member`.
     pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
     }
@@ -114,7 +116,8 @@ impl Comparison {
         is(member, Standing::Differs) && witnesses >= quorum(membership).max(2)
     }
 
-    /// Returns whether a member has answered with a hash that cannot be compared, because a compaction came in between.
+    /// Returns whether some member's hash could not be compared, because a compaction happened while the hashes were
+    /// being collected.
     pub fn met_compaction(&self) -> bool {
         self.members.values().any(|member| member.has_answered && member.standing == Standing::Unknown)
     }

@@ -35,9 +35,11 @@ use crate::{
 };
 
 const STARTED_CHECK: Duration = Duration::from_millis(100);
-/// The most attempts at a comparison, which is repeated if a compaction comes in between.
+/// The maximum number of attempts at a comparison. It is repeated if a compaction happens while the hashes are being
+/// collected.
 const ATTEMPTS_MAX: usize = 3;
-/// The pause between two attempts, in which the other members can apply that compaction.
+/// The pause before repeating a comparison that a compaction has disturbed. It gives all members time to apply the
+/// compaction.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts to confirm that all members have the same data. The pause doubles after each
 /// attempt, because an attempt makes all members read all their data.

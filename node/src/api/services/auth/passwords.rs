@@ -11,8 +11,8 @@ use crate::api::{Api, Budget, grpc::status::status};
 /// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The part of a log-in's password that bcrypt uses. The rest is dropped, because any client can send long passwords,
-/// and they may wait in the queue for a long time.
+/// A password from a log-in, truncated to the bytes that bcrypt uses. Truncating saves memory: any client can send long
+/// passwords, and they may wait in the queue for a long time.
 #[derive(Clone)]
 pub struct Password(Vec<u8>);
 
@@ -25,7 +25,7 @@ impl Password {
 #[derive(Clone)]
 pub struct Passwords {
     threads: Budget,
-    /// Limits each connection to one password at a time in the queue for the threads.
+    /// Lets each connection queue only one password at a time for the bcrypt threads.
     connection: Budget,
 }
 

@@ -174,8 +174,8 @@ impl Api {
         .await
     }
 
-    /// Returns the view to answer a query from. As in etcd, a new member does not answer until it has caught up,
-    /// because all keys would seem to be gone.
+    /// Returns the view from which to answer a query. A new member makes even serializable reads wait until it has
+    /// caught up, as etcd does. Its store may still be empty, so all keys would seem to be gone.
     async fn current(&self, who: &Credentials, query: &Query) -> Result<View, RequestError> {
         if query.is_serializable() && !self.overview.is_new() {
             self.gate.serializable_view(who, query.action()).await
@@ -196,7 +196,8 @@ impl Api {
         drop(view);
         Box::pin(async move {
             let (room, permit) = self.begin_long_read(returned).await?;
-            // A later view is just as valid for this read.
+            // Take a new view. A serializable one is enough, because it is at least as recent as the view that was
+            // dropped.
             let view = self.gate.serializable_view(who, query.action()).await.map_err(status)?;
             let header = self.header_at(view.store.revision());
             self.compute(permit, room, move || query.answer(&view, &header)).await
@@ -204,13 +205,14 @@ impl Api {
         .await
     }
 
-    /// Waits until there is memory and a thread for making an answer with this many records.
+    /// Reserves memory for an answer with this many records, and then waits for a permit to build the answer on another
+    /// thread.
     async fn begin_long_read(&self, records: usize) -> Result<(Room, Permit), Status> {
         let room = self.room(&self.unsent, memory_of(records) + 2 * (CHUNK_BYTES + REQUEST_BYTES_MAX)).await?;
         Ok((room, self.long_reads.acquire(1).await))
     }
 
-    /// Waits for memory for an answer, for at most the request timeout.
+    /// Reserves `bytes` bytes of memory for an answer. Waits no longer than the request timeout.
     pub async fn room(&self, unsent: &Unsent, bytes: usize) -> Result<Room, Status> {
         let timeout = self.host.clock.sleep(Duration::from_millis(self.overview.limits.request_timeout_ms));
         match select(pin!(unsent.room(bytes)), timeout).await {
@@ -230,7 +232,7 @@ impl Api {
     ) -> Result<Sending, Status> {
         let made = permit.run(&*self.host.threads, make).await;
         let answer = made.ok_or_else(|| status(RequestError::Stopped))??;
-        // The estimate may have been much too high.
+        // The memory was reserved from an estimate, which may have been much too high. Release the excess.
         room.shrink(answer.memory());
         self.send_with(answer, Some(room))
     }
@@ -266,7 +268,8 @@ fn with_records(outcome: Outcome) -> (Outcome, usize) {
     (outcome, records)
 }
 
-/// Counts the records in an outcome. Each operation of a transaction counts as at least one.
+/// Counts the records in an outcome. Each operation of a transaction counts as at least one. `of_deferred` supplies the
+/// count for a range that has not been read yet.
 fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
     match outcome {
         Outcome::DeferredRange(range) => of_deferred(range),

@@ -194,7 +194,8 @@ impl Api {
         self.gate.serializable_view(who, Action::Administer).await.map_err(status)
     }
 
-    /// Runs `read` over the whole store on another thread. No view is held while waiting for that thread.
+    /// Checks that the caller is root, and runs `read` on the state machine on another thread. The view is taken only
+    /// once a thread is free, so that it is not held during the wait.
     async fn read_aside<T: Send + 'static>(
         &self,
         who: &Credentials,

@@ -1,7 +1,7 @@
-//! The messages of `Maintenance/Snapshot`: a backend file, and then its SHA-256 in a message of its own.
+//! Produces the messages of `Maintenance/Snapshot`: a backend file, and then its SHA-256 in a separate message.
 //!
-//! The hash takes longer than the encoding. So while a chunk is sent, one thread hashes it, and another encodes the
-//! next one.
+//! Hashing is slower than encoding, so the work is pipelined. While a chunk is being sent, one thread hashes it and
+//! another thread encodes the next chunk.
 use bytes::Bytes;
 use detcd_core::replica::Snapshot;
 use futures::{Stream, stream};

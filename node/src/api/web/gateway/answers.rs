@@ -104,7 +104,8 @@ impl Answers {
         }
     }
 
-    /// Waits until a message of this many bytes may be converted.
+    /// Reserves memory for converting a message of this many bytes to JSON, and waits if none is free. Fails if the
+    /// message is too long for JSON.
     async fn room(&mut self, bytes: usize) -> Result<Room, Status> {
         if bytes > UNSENT_JSON_BYTES_MAX {
             let text = format!("an answer of {bytes} bytes is too long for JSON; read with a limit, or use gRPC");

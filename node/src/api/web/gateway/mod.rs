@@ -199,7 +199,8 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// Runs a conversion: a short one here, a long one on another thread.
+/// Runs `work`, which converts a message of `bytes` bytes. It runs inline if the message is short, and on another
+/// thread otherwise.
 async fn compute<T: Send + 'static>(
     api: &Api,
     bytes: usize,

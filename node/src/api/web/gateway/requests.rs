@@ -1,4 +1,4 @@
-//! The body of an HTTP request, as the messages of a gRPC call.
+//! Converts the JSON body of an HTTP request to the messages of a gRPC call.
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -16,8 +16,8 @@ use crate::api::{
     json::ObjectEnd,
 };
 
-/// The number of JSON bytes that a request may convert on its connection's thread in a row. The object that exceeds
-/// this is converted on another thread, which lets the connection's thread serve other clients in between.
+/// Limits how many bytes of a request's JSON are converted on the connection's thread without a break. The object that
+/// crosses the limit is converted on another thread, so that the connection's thread can serve other clients meanwhile.
 const CONVERTED_BYTES_MAX: usize = 8 << 10;
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
@@ -73,7 +73,8 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
                 Some(Err(_)) => return Err(Status::cancelled("the client left")),
                 Some(Ok(frame)) => self.text.extend_from_slice(&frame.into_data().unwrap_or_default()),
             }
-            // JSON may be twice as long as the message: base64 adds a third, and there may be spaces.
+            // Allow the JSON to be twice as long as the largest message, because base64 adds a third and there may be
+            // whitespace.
             if self.text.len() / 2 > self.api.message_bytes_max {
                 return Err(Status::resource_exhausted("http: request body too large"));
             }
