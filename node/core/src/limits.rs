@@ -136,7 +136,7 @@ pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 /// A gRPC message may have this many bytes more than the largest request (etcd's value). A larger one fails with
 /// ResourceExhausted before it is decoded.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
-/// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with
+/// The largest message that the Cluster, Maintenance and Health services accept, in bytes. A larger one fails with
 /// ResourceExhausted. The limit leaves room for hundreds of URLs.
 pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The largest request that members can send to each other, in bytes. A larger `--max-request-bytes` is capped at this.
@@ -171,7 +171,7 @@ pub(crate) const INLINE_RANGE_KEYS_MAX: usize = 5_000;
 /// CPUs.
 pub const LONG_READS_DEFAULT: usize = 4;
 
-/// Bytes of memory that each connection has for answers which its client has not read yet. Answers beyond that must fit
+/// Each connection's own memory budget for answers that its client has not read yet, in bytes. Further answers must fit
 /// into the budget that all connections share, [`UNSENT_BYTES_MAX`].
 pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 4 << 20;
 /// Bytes of memory that all connections share for answers which clients have not read yet. A read that does not get its
@@ -211,7 +211,8 @@ pub(crate) const PENDING_READ_INDEX_MAX: usize = 256;
 /// The maximum number of unacknowledged append messages per follower. At this limit the leader waits for an
 /// acknowledgement before it sends more.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 256;
-/// Bytes of entries that are proposed and not committed. Beyond this limit the leader defers further proposals.
+/// The maximum total size of the entries that are proposed but not committed, in bytes. Beyond this limit the leader
+/// defers further proposals.
 pub(crate) const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// The most work that one step of the replica does. Reading a record or emitting an output counts as 1, and writing a
 /// record as 2; a put costs 5 in total. A step that reaches the limit ends and leaves the rest to the next step, so
@@ -228,8 +229,8 @@ pub(crate) const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
 pub(crate) const SLOW_OPERATIONS_PER_MS: usize = 200;
 /// A write with more bytes than this counts as large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
-/// Bytes of large writes that a member may have proposed and not yet answered. A single write may exceed the limit. A
-/// large write that does not fit waits for its turn, with the same timeout as a long write (see
+/// The maximum total size of the large writes that a member has proposed but not yet answered, in bytes. A single write
+/// may exceed it. A large write that does not fit waits for its turn, with the same timeout as a long write (see
 /// [`PARALLEL_WRITE_WORK_MAX`]).
 pub const LARGE_WRITES_BYTES_MAX: usize = 2 << 20;
 /// The memory limit for the long and large writes that wait for their turn in one member, in bytes. Further such writes
@@ -285,7 +286,7 @@ pub const RECOVERED_TAIL_BYTES: u64 = 2 << 20;
 /// requests". The limit can be reached if a command takes very long to apply, because all later entries stay in memory
 /// meanwhile.
 pub(crate) const LOG_BYTES_MAX: u64 = 1 << 30;
-/// Bytes in a segment of the WAL, after which the log continues in a new segment (etcd's value).
+/// The size of a WAL segment, in bytes (etcd's value). Once a segment reaches it, the log continues in a new one.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 /// The number of segments of the write-ahead log that stay on disk even if they are obsolete (etcd's default). Older
 /// obsolete ones are deleted.
@@ -330,7 +331,7 @@ pub(crate) const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
 /// The time for which a joining member keeps asking its peers for the list of members, in milliseconds. If it has no
 /// answer by then, it fails to start.
 pub(crate) const JOIN_TIMEOUT_MS: u64 = 30_000;
-/// The time that a connection to a peer must exist, in milliseconds, before the peer counts as healthy (etcd's value).
+/// A peer counts as healthy once it has been connected for this many milliseconds (etcd's value).
 pub(crate) const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
 
 // # Watches
@@ -397,9 +398,9 @@ pub(crate) const PEER_READ_TIMEOUT_MS: u64 = 5_000;
 /// ignored. Such peers exist because a new member may send its first message before this member has the entry that
 /// added it.
 pub const REMOTES_MAX: usize = 64;
-/// The time, in milliseconds, for which a disagreement with a peer about a data directory must persist before this
-/// member stops. For example, the peer may know this member with a different directory. The delay gives a quorum of
-/// other peers time to accept this member. See `Conflict` in `node/src/peers/identity.rs`.
+/// A member stops if it disagrees with a peer about a data directory for this many milliseconds, for example because
+/// the peer knows this member with a different directory. The delay gives a quorum of other peers time to accept this
+/// member. See `Conflict` in `node/src/peers/identity.rs`.
 pub(crate) const DIRECTORY_CONFLICT_MS: u64 = 1_000;
 /// If a member has had no stream to a peer for this many milliseconds, it sends its raft messages to that peer as
 /// separate HTTP requests.

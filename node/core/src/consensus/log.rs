@@ -39,7 +39,7 @@ impl Log {
         self.bytes
     }
 
-    /// Bytes of data in the entries after index `after` and up to `last`. Compacted entries do not count.
+    /// The total data size of the entries `after + 1..=last`, in bytes. Compacted entries do not count.
     pub fn data_bytes(&self, after: u64, last: u64) -> u64 {
         self.between(after, last).map(|slot| slot.data.len() as u64).sum()
     }

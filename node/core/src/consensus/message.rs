@@ -134,7 +134,7 @@ impl Message {
         self.0.get_entries().iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// Copies everything out of `bytes`, so that the message does not keep the buffer alive.
+    /// Decodes a message. All data is copied out of `bytes`, so that the message does not keep that buffer alive.
     pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
         if bytes.len() > STRUCTURE_BYTES_MAX && !has_little_structure(bytes) {
             return Err(MessageError(format!(

@@ -87,10 +87,10 @@ pub struct Timing {
 pub struct Start {
     /// The hard state that is durable.
     pub state: HardState,
-    /// The position right before the first entry.
+    /// The index and term of the entry that precedes `entries`.
     pub before: (Index, Term),
     pub entries: Vec<Entry>,
-    /// The last entry that the state machine has applied: one of `entries`, or `before`.
+    /// The index and term of the last applied entry. That entry is in `entries`, or is the one at `before`.
     pub applied: (Index, Term),
     /// The voters and learners as of `applied`.
     pub configuration: Configuration,
@@ -141,12 +141,12 @@ pub struct Consensus {
     written_vote: (Term, MemberId),
     /// The batch that makes `written_vote` durable.
     vote_batch: PersistId,
-    /// The batch that syncs the commit of the most recently committed conf change.
+    /// The batch of disk writes that durably records the latest committed conf change as committed.
     conf_change_batch: PersistId,
     /// The batch that makes the last received snapshot durable. `None` once it is durable.
     snapshot_batch: Option<PersistId>,
 
-    /// The term and the index of this member's last acknowledgement of an append.
+    /// The `(term, index)` that this member sent when it last acknowledged an append.
     acknowledged: (u64, u64),
 
     soft_state: SoftState,
@@ -463,7 +463,7 @@ impl Consensus {
         let positions = std::iter::once((append.index, append.log_term)).chain(entries);
         let mut committed = positions.take_while(|(index, _)| *index <= raft.raft_log.committed);
         committed.find_map(|(index, theirs)| {
-            // 0 stands for a term that is not in memory any more.
+            // raft-rs returns term 0 for an entry that is no longer in memory. Skip such entries.
             let own = raft.raft_log.term(index).ok().filter(|own| *own != 0 && *own != theirs)?;
             let (index, own, theirs) = (Index(index), Term(own), Term(theirs));
             Some(LogConflict::DifferentHistory { leader: MemberId(append.from), index, own, theirs })
@@ -484,10 +484,10 @@ impl Consensus {
         self.raft.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index)
     }
 
-    /// Whether raft-rs is still waiting for a snapshot to reach this follower, although the follower has committed all
-    /// entries that the snapshot covers. `commit` comes from the follower's heartbeat response, which arrives even if
-    /// the answer to the snapshot was lost. An older commit index would not do, because the follower may have crashed
-    /// before the snapshot was durable.
+    /// Whether raft-rs still waits for a snapshot to reach this follower, although the follower's commit index `commit`
+    /// already covers the snapshot. `commit` must come from the follower's current heartbeat response, which arrives
+    /// even if the answer to the snapshot was lost. A commit index that the follower reported earlier is no proof,
+    /// because the follower may have crashed before the snapshot was durable.
     fn waits_for_snapshot_up_to(&self, follower: MemberId, commit: Index) -> bool {
         let progress = self.raft.prs().get(follower.0);
         progress
@@ -545,7 +545,7 @@ impl Consensus {
         }
     }
 
-    /// The hard state, the position before the first entry in memory, and the entries, as of the last ready.
+    /// Returns `(hard state, position before the first entry, entries)` for the log in memory as of the last ready.
     pub fn log(&self) -> (HardState, (Index, Term), Vec<Entry>) {
         let log = self.raft.store();
         let eraftpb::HardState { term, vote, commit, .. } = log.hard_state;
@@ -579,8 +579,8 @@ impl Consensus {
         } else {
             u64::MAX
         };
-        // Keep each entry until raft-rs knows that it is applied, and `make_room` has subtracted its size from the
-        // uncommitted bytes. Both still read the entry until then.
+        // Compact an entry only after raft-rs has been told that it is applied and `make_room` has subtracted its size
+        // from the uncommitted bytes. Until then, raft-rs or `make_room` may still read it.
         let reported = if self.newly_settled().is_some() { 0 } else { raft.raft_log.applied };
         let index = log.compactable_to(tail_bytes, last.min(reported));
         let index = index.max(log.compactable_to(tail_bytes_max, reported));

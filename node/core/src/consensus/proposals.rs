@@ -39,7 +39,7 @@ enum Action {
 #[derive(Clone, Default)]
 pub(super) struct Uncommitted {
     term: u64,
-    /// The index after which entries still count as uncommitted. Entries up to this index have been subtracted.
+    /// `bytes` counts only the entries after this index.
     after: u64,
     bytes: u64,
 }

@@ -45,7 +45,7 @@ pub(super) struct PendingSync {
 
 image!(PendingSync { id, since_tick, written_bytes });
 
-/// The part of raft's state that need not be durable, and the term that it belongs to.
+/// This member's role and known leader in a term. Unlike the hard state, they need not be durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SoftState {
     pub role: Role,
@@ -69,8 +69,8 @@ image!(enum PendingEvent { 0 => Changed(state), 1 => TransferStarted(to) });
 /// Committed entries are not included. The replica takes them from [`Consensus::next_committed`] at its own pace.
 #[derive(Default)]
 pub struct ReadyWork {
-    /// Confirmed read requests: the id that was passed to [`Consensus::read_index`], and the index that must be applied
-    /// before the reads are served.
+    /// One `(id, index)` per confirmed read index request. `id` was passed to [`Consensus::read_index`]. The reads may
+    /// be served once `index` is applied.
     pub reads: Vec<(u64, Index)>,
     /// Snapshot messages for followers that need compacted entries. Each must be sent with a snapshot of the state
     /// machine as it is now.
@@ -167,7 +167,7 @@ impl Consensus {
         self.role() == Role::Leader && is_durable && !new_vote && !self.commits_conf_change()
     }
 
-    /// Whether a conf change was committed since a commit index was last written.
+    /// Whether a conf change lies between the commit index that was last written to disk and the current commit index.
     fn commits_conf_change(&self) -> bool {
         self.raft.store().has_conf_change(self.written_state.commit.0, self.committed().0)
     }

@@ -78,7 +78,8 @@ fn has_valid_entries(message: &Message) -> bool {
     })
 }
 
-/// Whether the entries are contiguous, follow the position that the message names, and have terms that never decrease.
+/// Whether an append is consistent: its entries have consecutive indexes from `message.index + 1` on, and their terms
+/// never decrease.
 ///
 /// Without this check raft-rs would acknowledge entries that it never received. Only index 0 may have term 0, because
 /// raft-rs uses term 0 for any entry that it does not have.

@@ -95,7 +95,7 @@ enum Item {
     Input(Input),
 }
 
-/// The tags of items and inputs, which share one range of numbers.
+/// The tag numbers that identify each kind of item and input in a recording. Items and inputs share one numbering.
 mod kind {
     pub const TIME: u64 = 0;
     pub const MARK: u64 = 1;

@@ -33,7 +33,7 @@ pub struct Player<'a> {
     long_commands: Vec<LongCommand>,
     inputs: u64,
     time: Duration,
-    /// The member's state after the last input.
+    /// A summary of the recorded member's state after the last input.
     mark: Mark,
 }
 

@@ -23,7 +23,7 @@ const RESERVED_BYTES_MAX: usize = 128 << 20;
 /// at least half of the size limit or half of the time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// The size of the encoded inputs.
+    /// The limit on the total size of the encoded inputs.
     pub bytes: usize,
     pub time: Duration,
 }

@@ -91,7 +91,7 @@ const SNAPSHOT: i64 = 5;
 /// protobuf tag.
 const ENTRY_HEAD_BYTES_MAX: usize = 4 * (1 + 10);
 
-/// The file name of a segment: its sequence number and the first index that it may hold.
+/// Returns the file name of a segment. `first` is the first log index that the segment may hold.
 pub fn segment_name(sequence: u64, first: Index) -> String {
     format!("{sequence:016x}-{:016x}.wal", first.0)
 }
@@ -162,8 +162,8 @@ impl Writer {
         self.frame(out, SNAPSHOT, &[&record.encode_to_vec()]);
     }
 
-    /// Appends a frame. Its data is given in parts, so that a large entry is copied only once. There are no parts if
-    /// the record has no data.
+    /// Appends a frame with one record. The record's data is the concatenation of the slices in `data`, which saves
+    /// copying a large entry twice. `data` is empty for a record without data.
     fn frame(&mut self, out: &mut Vec<u8>, kind: i64, data: &[&[u8]]) {
         self.crc = data.iter().fold(self.crc, |crc, part| crc32c::crc32c_append(crc, part));
         let size = data.iter().map(|part| part.len()).sum::<usize>();
@@ -197,8 +197,8 @@ pub struct Damage {
     pub reason: String,
 }
 
-/// Reads the records of one segment, or of a part of it. The data of an entry is a slice of those bytes and keeps all
-/// of them in memory.
+/// Reads the records of a segment, or of a part of one. Returned entries share the reader's buffer instead of copying
+/// their data, so each one keeps the whole buffer in memory.
 #[derive(Debug)]
 pub struct Reader<'a> {
     segment: &'a Bytes,
@@ -220,8 +220,9 @@ impl<'a> Reader<'a> {
         Reader { segment: part, offset, crc }
     }
 
-    /// Returns the offset up to which the next [`Reader::read`] may look. If the reader was given a part of the segment
-    /// that ends earlier, the caller must ignore a reported end or damage and retry with a longer part.
+    /// Returns the offset up to which the next [`Reader::read`] may look. If the reader holds only a part of the
+    /// segment and that part ends before this offset, `read` may wrongly report damage or the end of the log. The
+    /// caller must then retry with a longer part.
     pub fn extent(&self) -> usize {
         let (field, record) = self.segment[self.offset..].split_first_chunk().unwrap_or((&[0; LENGTH_BYTES], &[]));
         let lengths = [Some(u64::from_le_bytes(*field) & LENGTH_MASK), own_length(record)];
@@ -333,8 +334,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Splits a record off the front of `bytes`: its type, its checksum and its data. Returns `None` unless the record and
-/// its padding are complete.
+/// Parses the record at the start of `bytes` and returns `(type, checksum, data)`. Returns `None` if the record or its
+/// padding is incomplete.
 fn split_record(bytes: &[u8]) -> Option<(i64, u32, &[u8])> {
     let mut rest = bytes;
     let (walpb::Record::TYPE, Value::Number(kind)) = wire::take(&mut rest)? else { return None };

@@ -102,8 +102,8 @@ fn hide(mask: Option<&Mask>, part: Part, mut bytes: &mut [u8], depth: usize) {
     }
 }
 
-/// Parses the first field of a message. Returns its number, the size of its head, and the size of its content. Only a
-/// length-delimited field has content.
+/// Parses the first field of a protobuf message and returns `(field number, head size, content size)`. The content is
+/// the payload of a length-delimited field, and is empty for other fields. The head is the rest of the field.
 fn first_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = message;
     let (number, value) = wire::take(&mut rest)?;

@@ -22,7 +22,7 @@ pub use self::mask::Mask;
 
 /// The number of bytes that a [`Writer`] buffers before it flushes them to its sink.
 const SPILL_BYTES: usize = 1 << 20;
-/// The deepest nesting of boxes that an image may have. The trees of a replica are balanced, so they are never deeper.
+/// The limit on how deeply `Box`es may be nested in an image. A replica's trees are balanced, so they never reach it.
 const DEPTH_MAX: usize = 100;
 
 pub trait Image: Sized {

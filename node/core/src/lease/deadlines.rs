@@ -52,11 +52,11 @@ struct Leading {
     deadlines: BTreeMap<LeaseId, u64>,
     /// The entries of `deadlines`, ordered by deadline.
     queue: BTreeSet<(u64, LeaseId)>,
-    /// Expired leases, each with the id of the request that revokes it. These requests are in the log but not applied
+    /// Maps each expired lease to the id of the request that revokes it. These requests are in the log but not applied
     /// yet.
     being_revoked: BTreeMap<LeaseId, RequestId>,
-    /// A pair: the time at which the next round of lease checkpoints is due, and the position in the list of leases at
-    /// which the current round continues.
+    /// `(due, next)`: a round of lease checkpoints is due at the time `due`, and resumes in the list of leases at
+    /// `next`.
     checkpoints: (u64, Next),
 }
 
@@ -203,9 +203,9 @@ impl Deadlines {
         taken
     }
 
-    /// If lease checkpoints are due, returns leases with the seconds that each has left. One call looks at up to `max`
-    /// leases, and the next call continues with the others. As in etcd, a lease that will expire before the next round
-    /// of checkpoints is left out.
+    /// Returns `(lease id, seconds left)` pairs for a lease checkpoint, or nothing if no checkpoint is due. One call
+    /// looks at up to `max` leases, and the next call continues from there. As in etcd, a lease is left out if it will
+    /// expire before the next round of checkpoints.
     pub fn take_checkpoints(&mut self, leases: &Leases, max: usize) -> Vec<(LeaseId, i64)> {
         let (Some(leading), Some(interval)) = (&mut self.leading, self.checkpoint_ms) else { return Vec::new() };
         let (due, next) = leading.checkpoints;
@@ -274,7 +274,7 @@ mod tests {
     }
 
     impl Leader {
-        /// Creates a new leader that inherits these leases, each given as id and TTL.
+        /// Creates a new leader that inherits one lease for each `(id, TTL)` in `old`.
         fn new(old: &[(i64, i64)]) -> Leader {
             let mut leases = Leases::default();
             for (id, ttl) in old {

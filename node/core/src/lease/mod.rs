@@ -20,7 +20,8 @@ use crate::{
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
 
-/// The shortest TTL that a member grants, in seconds: one and a half election timeouts, as in etcd's `NewServer`.
+/// Returns the shortest TTL that a member grants, in seconds. As in etcd's `NewServer`, it is one and a half election
+/// timeouts.
 pub fn ttl_min(heartbeat_ms: u64, election_ms: u64) -> i64 {
     let election_ticks = (election_ms / heartbeat_ms).max(2);
     (3 * election_ticks / 2 * heartbeat_ms).div_ceil(1_000) as i64
@@ -69,8 +70,8 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, lease))
     }
 
-    /// The leases after `id`, in the order of etcd's backend. Its keys are ids as big-endian bytes, so negative ids
-    /// come last.
+    /// Iterates over the leases after `id`, or over all leases if `id` is `None`. They come in the order of etcd's
+    /// backend, which sorts ids as big-endian bytes, so negative ids come last.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
         let first = id.map_or(Bound::Unbounded, Bound::Excluded);
         let (positive, negative) = match id {

@@ -64,8 +64,8 @@ impl CommittedCommand {
     }
 }
 
-/// A command, decoded or still encoded. A large transaction is decoded on the other thread, because the followers would
-/// not learn of the commit until the driver had finished decoding.
+/// A command that is either decoded or still encoded. A large transaction stays encoded until it reaches the thread
+/// that applies long commands. If the driver decoded it, followers would not learn of the commit until that was done.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Content {
     Decoded(LoggedCommand),
@@ -73,8 +73,8 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// Decodes a command. A transaction is left encoded if it has so many operations that it is a long command whatever
-    /// limits are configured.
+    /// Decodes a command, but leaves a transaction encoded if the number of its operations alone makes it a long
+    /// command, regardless of the configured limits.
     pub fn read(data: Bytes) -> Result<Content, CommandError> {
         match LargeTxn::of(&data) {
             Some(txn) if estimate::of_operations(txn.operations) > PARALLEL_WRITE_WORK_MAX => Ok(Content::Encoded(txn)),
@@ -106,14 +106,14 @@ impl Content {
     }
 }
 
-/// The state machine after a [`LongCommand`], and what each command did.
+/// The result of applying a [`LongCommand`]: the new state machine, and the outcome of each command in the batch.
 #[derive(Debug, Clone)]
 pub struct AppliedLongCommand {
     pub(crate) state_machine: Snapshot,
     pub(crate) applied: Vec<(Index, Term, Vec<LeaseId>, AppliedEntry)>,
 }
 
-/// The preview after the first command of a [`LongCommand`].
+/// A preview of the state after the first command in a [`LongCommand`] batch.
 #[derive(Debug, Clone)]
 pub struct PreviewedLongCommand {
     pub preview: Preview,
@@ -130,9 +130,9 @@ impl AppliedLongCommand {
 }
 
 impl LongCommand {
-    /// Builds a batch from `first` and the commands that follow it, up to the work limit of one step. `after` returns
-    /// the committed command after an index. The batch ends before a compaction: the replica applies compactions
-    /// itself, because it needs the state immediately after each one.
+    /// Builds a batch from `first` and the commands that follow it, up to the work limit of one step. `after(index)`
+    /// must return the committed command that follows `index`. The batch stops before a compaction. The replica applies
+    /// compactions itself, because it needs the state immediately after each one.
     pub(crate) fn gather(
         state: &StateMachine,
         first: CommittedCommand,

@@ -64,8 +64,8 @@ impl StateMachine {
         }
     }
 
-    /// Returns the total excess length (see `long_bytes`) of the keys that the command may delete through a range or by
-    /// revoking a lease. These bytes add work because each tombstone holds a copy of its key.
+    /// Sums `long_bytes` over the keys that the command may delete with a range deletion or a lease revocation. Long
+    /// keys add work because each tombstone holds a copy of its key.
     fn deleted_bytes(&self, command: &Command) -> usize {
         let mut ranges = Vec::new();
         match command {

@@ -6,7 +6,7 @@ use crate::{
     watch::{Payload, Request, WatchUpdate},
 };
 
-/// The position that a state machine or a preview has reached.
+/// How far a state machine or a preview has got: its applied index, and its revision and size at that index.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Frontier {
     pub index: Index,

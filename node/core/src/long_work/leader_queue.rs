@@ -25,7 +25,7 @@ use crate::{
 /// The long writes that wait on the leader. All times are in ticks.
 #[derive(Clone, Default)]
 pub struct LeaderQueue {
-    /// The waiting entries, each with the time by which its client will have given up.
+    /// One `(entry, deadline)` per waiting write. By the deadline, the write's client will have given up.
     waiting: VecDeque<(Entry, u64)>,
     in_flight: Option<InFlight>,
     pause_until: u64,

@@ -131,8 +131,8 @@ impl Store {
     /// tombstones at its own revision.
     fn hash_rows(&self, compacted: Revision, last: Revision, keeps_tombstones: bool) -> u32 {
         let first = Position::start_of(Revision(compacted.0 + 1));
-        // For the records between `from` and `to`, collects the positions of the older versions that they replaced.
-        // Only versions from the last compaction's revision or earlier are collected.
+        // `replaced(from, to)` returns the positions of the versions that the records from `from` to `to` superseded.
+        // It leaves out versions that are newer than `compacted`.
         let replaced = |from, to| -> BTreeSet<_> {
             let records = self.log.range(Bound::Included(from), to);
             records.map(|record| record.previous()).filter(|old| *old < first).collect()

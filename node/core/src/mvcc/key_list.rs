@@ -70,12 +70,12 @@ struct Place {
 }
 
 impl SortedKeys {
-    /// Each key, with the index that it had before sorting.
+    /// Yields `(key, index before sorting)` in ascending key order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], u32)> {
         self.places.iter().map(|place| (self.keys.get(place.sorted), place.before))
     }
 
-    /// Each key, with the item of `values` at the index that the key had before sorting.
+    /// Yields `(key, values[i])` in ascending key order, where `i` is the index that the key had before sorting.
     pub fn with<T: Copy>(&self, values: &[T]) -> impl Iterator<Item = (&[u8], T)> {
         // Fetch the values in a short loop of their own, so that the CPU overlaps their cache misses.
         let values: Vec<_> = self.places.iter().map(|place| values[place.before as usize]).collect();

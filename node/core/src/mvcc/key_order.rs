@@ -2,7 +2,8 @@
 
 #[derive(Debug, Clone, Copy)]
 struct Ranked {
-    /// The eight bytes after the prefix that all keys share. They usually decide the order.
+    /// The key's first eight bytes after the prefix that all keys share. Comparing these is usually enough to order two
+    /// keys.
     number: u64,
     /// The key's index before sorting.
     at: u32,

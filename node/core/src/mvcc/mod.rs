@@ -138,8 +138,9 @@ impl Store {
         self.keys.get(key).filter(|record| !record.is_tombstone())
     }
 
-    /// The version of the key before the transaction that wrote `record`. `None` if that version was compacted, was a
-    /// tombstone or never existed. Also `None` if the transaction deleted the key and `record` created it again.
+    /// Returns the version that `record`'s key had before the transaction that wrote `record`. Returns `None` if that
+    /// version was compacted, was a tombstone or never existed, or if the transaction deleted the key and created it
+    /// again.
     pub fn before(&self, record: &Record) -> Option<&Record> {
         // There is no previous version to return if the revision before the record's is compacted, or if the key was
         // created at the record's revision.

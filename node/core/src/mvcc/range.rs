@@ -132,8 +132,8 @@ impl Store {
         self.keys.cursor()
     }
 
-    /// Returns a function like [`Store::get`] for keys that are looked up in ascending order. For many keys it is
-    /// faster.
+    /// Returns a lookup function that works like [`Store::get`], but must be called with keys in ascending order. It is
+    /// faster than `get` if there are many keys.
     pub fn get_ascending<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<&'a Record> {
         let mut newest = self.keys.get_ascending();
         move |key| newest(key).filter(|record| !record.is_tombstone())
@@ -289,7 +289,8 @@ impl RangeOptions {
         (!needs_all).then(|| self.limit() + 1)
     }
 
-    /// Builds the result by reading all records, which is needed to count them.
+    /// Builds the result from the records in `live`. It reads all of them, even beyond the limit, in order to count
+    /// them.
     fn collect<'a>(&self, live: impl Iterator<Item = &'a Record>) -> RangeResult {
         let (mut result, kept) = (RangeResult::default(), self.kept().unwrap_or(usize::MAX));
         for record in live {

@@ -95,8 +95,8 @@ impl Record {
         Fields { key, value, position, created, version, lease: LeaseId(lease), previous }
     }
 
-    /// The value of a record that other records share. This function is kept out of line, so that [`Record::fields`],
-    /// which calls it, can be inlined.
+    /// Returns this record's value on behalf of another record that shares it. This function is kept out of line so
+    /// that its caller, [`Record::fields`], can be inlined.
     #[cold]
     #[inline(never)]
     fn owned_value(&self) -> &[u8] {

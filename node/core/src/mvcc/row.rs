@@ -51,7 +51,7 @@ impl RowKey {
         RowKey { bytes, length: if tombstone { TOMBSTONE_KEY_BYTES } else { KEY_BYTES } }
     }
 
-    /// Returns the position and whether the row is a tombstone.
+    /// Parses a row key into the record's position and a flag that is true for a tombstone.
     pub fn parse(key: &[u8]) -> Result<(Position, bool), String> {
         let tombstone = key.len() == TOMBSTONE_KEY_BYTES;
         if !(key.len() == KEY_BYTES || tombstone && key[KEY_BYTES] == b't') || key[8] != b'_' {
@@ -144,8 +144,8 @@ pub struct RowValue<'a> {
 }
 
 impl<'a> RowValue<'a> {
-    /// Accepts only the encoding that etcd writes: each field at most once, in ascending order, and no field with a
-    /// zero value.
+    /// Parses the value of a row. Only the encoding that etcd writes is accepted: fields must be in ascending order,
+    /// must not repeat, and must not have a zero value.
     pub fn parse(mut bytes: &'a [u8]) -> Result<RowValue<'a>, String> {
         match (RowValue::take(&mut bytes), bytes.first()) {
             (Ok(row), None) => Ok(row),

@@ -13,7 +13,8 @@ pub struct Writer<'a> {
 }
 
 impl Record {
-    /// Makes the record of a put. `before` is the key's newest record, which must exist if the put keeps the value.
+    /// Makes the record for a put. `before` is the key's newest record, if any. If `value` is `None`, the put keeps the
+    /// old value, and `before` must exist.
     fn after(before: Option<&Record>, key: &[u8], value: Option<&[u8]>, lease: LeaseId, position: Position) -> Record {
         assert!(!key.is_empty(), "an empty key must be rejected before");
         let old = before.map(Record::fields).unwrap_or_default();

@@ -57,8 +57,9 @@ pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Optio
     entry
 }
 
-/// If the entry adds a learner and states no limit on learners, as in entries from etcd, writes `limit` into it. Then a
-/// later change of `--max-learners` cannot change whether the entry is valid. Returns whether the entry was changed.
+/// Writes the learner limit `limit` into an entry that adds a learner but states no limit, as etcd's entries do. A
+/// later change of `--max-learners` then cannot affect whether the entry is valid. Returns whether the entry was
+/// changed.
 pub fn add_missing_limit(entry: &mut Entry, limit: usize) -> bool {
     let Some((request, member)) = addition_without_limit(entry) else { return false };
     entry.data = encode_within(ConfChange::Add(member), request, Some(limit)).data;

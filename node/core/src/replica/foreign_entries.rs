@@ -78,7 +78,8 @@ mod tests {
         Entry { data: command.encode().with_header(RequestId(0).into()), ..Entry::default() }
     }
 
-    /// A whole log, and a snapshot that includes the first `applied` entries.
+    /// Builds a recovered state whose log holds `entries` from index 1 on, and whose snapshot covers the first
+    /// `applied` of them.
     fn recovered(entries: Vec<Entry>, applied: u64) -> Recovered {
         let mut state_machine = StateMachine::default();
         (1..=applied).for_each(|index| state_machine.skip_entry(Index(index), Term(2)));

@@ -50,13 +50,13 @@ pub(super) struct LeaseLeader {
     term: Option<Term>,
     /// The last time at which this member is certain to have been leader.
     confirmed: Option<Millis>,
-    /// The outstanding read index rounds that will confirm the leadership again, oldest first, each with its start
-    /// time.
+    /// One `(round id, start time)` per unanswered read index round, oldest first. These rounds reconfirm the
+    /// leadership.
     rounds: VecDeque<(u64, Millis)>,
-    /// The leases in this leader's last lease checkpoint, each with the id of the request that wrote the checkpoint. A
-    /// lease is removed from this map when that request is applied.
+    /// Maps each lease in this leader's last lease checkpoint to the id of the request that wrote the checkpoint. A
+    /// lease is removed from the map when that request is applied.
     in_checkpoint: BTreeMap<LeaseId, RequestId>,
-    /// Requests that wait for an index to be applied, in order of that index.
+    /// Lease requests that wait until the log is applied up to the paired index. Sorted by that index.
     unapplied: VecDeque<(Index, Waiting)>,
     /// Requests that wait until a quorum confirms the leadership, or until a log entry about their lease is applied.
     waiting: BTreeMap<(LeaseId, Ticket), Waiting>,
@@ -264,8 +264,8 @@ impl Replica {
         }
     }
 
-    /// Asks a quorum whether this member still leads, twice in an election timeout. This is skipped while there are no
-    /// leases and no requests.
+    /// Asks a quorum to confirm that this member still leads, at most twice per election timeout. Does nothing while
+    /// there are no leases and no waiting lease requests.
     fn confirm_leadership(&mut self) {
         let (now, half) = (self.lease_leader.deadlines.last_tick(), self.config.election_ms / 2);
         let last_round = self.lease_leader.rounds.back().map(|(_, began)| *began);
@@ -317,7 +317,7 @@ impl Replica {
         oldest.is_some_and(|received| received.0 + self.config.election_ms / 2 < deadlines.last_tick().0)
     }
 
-    /// The ids of the leases that will be revoked and then granted again by entries that have not been applied yet.
+    /// Scans the unapplied entries, and returns the lease ids that they revoke and then grant again.
     fn granted_again(&self) -> BTreeSet<LeaseId> {
         let mut revoked = BTreeSet::new();
         let mut granted = BTreeSet::new();

@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Clone, Default)]
 pub(super) struct Previews {
-    /// The preview of the current long command, for as long as further entries can be applied to it.
+    /// The preview of the current long command. `None` once no further entries can be applied to it.
     pub open: Option<Preview>,
     /// The furthest point that any preview has reached.
     pub frontier: Frontier,
@@ -77,7 +77,8 @@ impl Replica {
         out.push(Output::Apply(command));
     }
 
-    /// The command after `index`, with its work on `state`. `None` if that entry is not committed, or is a conf change.
+    /// Reads the command that follows `index` in the log, and estimates the work of applying it to `state`. Returns
+    /// `None` if the entry is not committed, is a conf change, or cannot be decoded.
     fn command_after(&self, index: Index, state: &StateMachine) -> Option<CommittedCommand> {
         let entry = self.committed_after(index).filter(|entry| entry.entry_type == EntryType::EntryNormal)?;
         CommittedCommand::read(entry, state, |request| self.proposals.is_waiting(request)).ok()

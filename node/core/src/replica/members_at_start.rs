@@ -33,7 +33,7 @@ pub struct LogStart {
     configuration: Configuration,
     /// The names and URLs of the members, and the ids of removed ones. `None` if no snapshot file has them.
     described: Option<Membership>,
-    /// A key that a client wrote with etcd's old v2 API, if there is any.
+    /// One of the keys that clients wrote with etcd's old v2 API, or `None` if there are none.
     client_key: Option<String>,
 }
 
@@ -102,7 +102,7 @@ impl LogStart {
                 && LoggedCommand::decode(entry.data.clone()).is_ok_and(publishes)
     }
 
-    /// The peer URLs of the members at the start of the log, and all peer URLs that the conf changes in `entries` name.
+    /// Collects every peer URL that a member has at the start of the log, or that a conf change in `entries` mentions.
     pub fn peer_urls(&self, entries: &[Entry]) -> BTreeSet<String> {
         let members = self.described.iter().flat_map(Membership::members);
         let mut urls: BTreeSet<_> = members.flat_map(|member| member.peer_urls.clone()).collect();
@@ -174,9 +174,10 @@ impl LogStart {
     }
 }
 
-/// Applies an entry's effect on the membership. An invalid conf change has no effect. Whether an addition was valid is
-/// looked up in `backend`, which has a row for each member that was ever added. It cannot be checked again here,
-/// because etcd may have run with other limits than detcd's.
+/// Applies an entry's effect on the membership. An invalid conf change has no effect.
+///
+/// An addition counts as valid if `backend` lists the member as present or as removed. It cannot be validated again
+/// here, because etcd may have run with different limits than detcd does.
 fn apply(entry: &Entry, membership: &mut Membership, backend: &Membership) {
     match entry.entry_type {
         EntryType::EntryConfChange => match conf_change_entry::decode(&entry.data) {

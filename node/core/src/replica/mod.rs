@@ -74,14 +74,15 @@ pub struct Replica {
     lease_leader: LeaseLeader,
     transfers: Vec<PendingTransfer>,
     applied_conf_changes: Vec<AppliedConfChange>,
-    /// The index of the last command that another thread is applying.
+    /// While another thread applies a batch of commands, this holds the log index of the last command in the batch.
     long_command: Option<Index>,
     previews: Previews,
     leader_queue: LeaderQueue,
     shutdown: Shutdown,
     /// The counts of the writes that this member has applied since it started.
     written: WriteCounts,
-    /// Received snapshots, each with the batch that must be durable before it replaces the state machine.
+    /// One `(batch, snapshot)` per received snapshot. The snapshot replaces the state machine once that batch of disk
+    /// writes is durable.
     received_snapshots: VecDeque<(PersistId, Snapshot)>,
     /// The number of ticks since this member started.
     ticks: u64,
@@ -232,8 +233,8 @@ impl Replica {
         &self.config
     }
 
-    /// The events `Recovered` and `RoleChanged` that a member would report first if it started in this replica's
-    /// current state.
+    /// Describes the replica's current state with the events `Recovered` and `RoleChanged`, as if the member had just
+    /// started in that state.
     pub fn introduce(&self) -> [NodeEvent; 2] {
         let (hard_state, before, entries) = self.consensus.log();
         let snapshot = Snapshot(Box::new(self.state_machine.clone()));
@@ -433,9 +434,9 @@ impl Replica {
                 self.reads.confirm(round, index, self.consensus.term(), out);
                 self.leadership_confirmed(round, out);
             }
-            // Only a ready makes room in a congested log, so let this member propose right after one. The next ready
-            // would give the room to the proposals that followers have forwarded. If followers forward enough, this is
-            // the leader's only chance to revoke expired leases and to propose for its own clients.
+            // This ready has made room in a congested log, so propose this member's own entries now, before the next
+            // ready fills the room with forwarded proposals. If followers forward a lot, this is the leader's only
+            // chance to revoke expired leases and to propose for its own clients.
             if was_congested && self.consensus.can_propose() {
                 self.propose_own(out);
             }
@@ -458,8 +459,8 @@ impl Replica {
         }
     }
 
-    /// Handles a change of leader. The new leader may not know of the read index requests that were sent to its
-    /// predecessor.
+    /// Records a change of leader, if there was one. Reads that wait for the old leader's confirmation are rejected,
+    /// because the new leader may not know of them.
     fn note_leader(&mut self, out: &mut Vec<Output>) {
         let leader = self.consensus.leader();
         if leader != MemberId(0) && leader != self.leader {

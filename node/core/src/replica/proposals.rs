@@ -33,8 +33,8 @@ pub struct Proposals {
     waiting: BTreeMap<RequestId, Waiting>,
     deadlines: VecDeque<(u64, RequestId)>,
     conf_change_deadlines: VecDeque<(u64, RequestId)>,
-    /// The new leader's term and a deadline in ticks, set after a change of leader. A request from an earlier term that
-    /// has not been applied by the deadline is considered lost.
+    /// Set to `(new leader's term, deadline in ticks)` after a change of leader. A request from an earlier term counts
+    /// as lost if it has not been applied by the deadline.
     losses: Option<(Term, u64)>,
 }
 

@@ -49,7 +49,7 @@ pub struct Reads {
     /// Rounds without an answer, oldest first. The first round always has reads. A later round may have none, if it
     /// only retries an earlier one.
     rounds: VecDeque<Round>,
-    /// Confirmed reads, and the index that must be applied before they are served.
+    /// Groups of confirmed reads. Each group is served once the log is applied up to the paired index.
     confirmed: Vec<(Index, Vec<PendingRead>)>,
 }
 
@@ -175,7 +175,8 @@ mod tests {
             self.reads.next_round(now, true)
         }
 
-        /// Confirms a round. Returns the tickets of the reads that were served as a string, with one digit per ticket.
+        /// Confirms a round and serves its reads. Returns their tickets joined into a string, such as "12" for tickets
+        /// 1 and 2.
         fn confirm(&mut self, round: u64) -> String {
             self.reads.confirm(round, Index(3), Term(1), &mut self.out);
             self.reads.serve(Index(3), &mut self.out);

@@ -78,7 +78,7 @@ impl Config {
         self.limits.conf_change_timeout_ms / self.heartbeat_ms
     }
 
-    /// The timeout of a request: as in etcd's `ReqTimeout`, 5 s and two election timeouts.
+    /// Returns the request timeout in ticks. As in etcd's `ReqTimeout`, it is 5 s plus two election timeouts.
     pub(super) fn request_ticks(&self) -> u64 {
         (self.limits.request_timeout_ms + 2 * self.election_ms) / self.heartbeat_ms
     }
@@ -88,7 +88,7 @@ impl Config {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// The position right before the first entry.
+    /// The index and term of the entry that precedes `entries`.
     pub before: (Index, Term),
     /// The entries of the log, without gaps.
     pub entries: Vec<Entry>,
@@ -111,7 +111,7 @@ impl Recovered {
         self.entries.last().map_or(self.before.0, |entry| Index(entry.index))
     }
 
-    /// The members once all committed entries are applied.
+    /// Returns the membership as it will be once all committed entries have been applied.
     pub fn committed_membership(&self, learners_max: usize) -> Membership {
         let unapplied = self.snapshot.0.applied().0 + 1..=self.hard_state.commit.0;
         let mut membership = (*self.snapshot.0.membership).clone();

@@ -3,7 +3,8 @@ use super::membership::{Configuration, Membership};
 use crate::{proto::raftpb, types::MemberId};
 
 impl Membership {
-    /// Voters and learners in ascending order. There are no outgoing voters, because conf changes are single steps.
+    /// Returns a `ConfState` with the ids of the voters and learners in ascending order. It has no outgoing voters,
+    /// because joint consensus is not used.
     pub fn conf_state(&self) -> raftpb::ConfState {
         let ids =
             |learners| self.members().filter(move |member| member.is_learner == learners).map(|member| member.id.0);

@@ -74,8 +74,8 @@ impl Member {
         !self.name.is_empty()
     }
 
-    /// Whether the member has ever run in this cluster. An initial member has its name from the beginning, but no
-    /// client URLs.
+    /// Whether the member has ever run in this cluster, which it shows by publishing its client URLs. A name would
+    /// prove nothing, because an initial member has one from the beginning.
     pub fn has_run(&self) -> bool {
         !self.client_urls.is_empty()
     }
@@ -171,8 +171,8 @@ pub struct Membership {
 image!(Membership { members, removed });
 
 impl Membership {
-    /// Creates a membership from the content of etcd's files. Returns an error if an id is 0, duplicate or also
-    /// removed.
+    /// Creates a membership from the content of etcd's files. Fails if a member's id is 0, occurs twice, or is also in
+    /// `removed`.
     pub fn restore(members: Vec<Member>, removed: BTreeSet<MemberId>) -> Result<Membership, ConfChangeError> {
         let mut membership = Membership { members: BTreeMap::new(), removed };
         for member in members {

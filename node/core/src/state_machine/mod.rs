@@ -72,8 +72,8 @@ pub struct StateMachine {
     applied: Index,
     applied_term: Term,
     digest: Digest,
-    /// Whether `digest` does not cover the first entries, because the state machine was loaded from a file without a
-    /// digest.
+    /// True if the state machine was loaded from a file without a digest. `digest` then covers only the entries applied
+    /// since.
     digest_is_partial: bool,
 }
 
@@ -242,7 +242,7 @@ impl StateMachine {
         AppliedEntry { request, result, revision, digest: self.digest, changes, written }
     }
 
-    /// Applies a conf change. After an error only the applied index and the digest have changed.
+    /// Applies a conf change. An invalid change returns an error, and only advances the applied index and the digest.
     pub fn apply_conf_change(
         &mut self,
         index: Index,

@@ -47,8 +47,7 @@ pub enum Response {
         id: LeaseId,
         ttl: i64,
     },
-    /// The answer to a request about a lease: the TTL that it was granted, in seconds, and the milliseconds that it has
-    /// left.
+    /// The answer to a request about a lease. `ttl` is the granted TTL in seconds, and `left_ms` is the time remaining.
     LeaseTime {
         ttl: i64,
         left_ms: u64,
@@ -106,7 +105,7 @@ pub(super) struct Executor<'a> {
     pub serving: bool,
 }
 
-/// A transaction after its compares, with the operations of the chosen branch.
+/// A transaction whose compares have been evaluated. It holds the operations of the branch that they chose.
 pub(crate) struct ChosenTxn<'a> {
     succeeded: bool,
     ops: &'a [Op],

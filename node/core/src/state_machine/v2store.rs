@@ -169,7 +169,7 @@ impl TreeBuilder {
 pub struct Content {
     pub membership: Membership,
     pub cluster_version: Option<Arc<str>>,
-    /// A key that a client wrote with etcd's old v2 API, if there is any.
+    /// One of the keys that clients wrote with etcd's old v2 API, or `None` if there are none.
     pub client_key: Option<String>,
 }
 

@@ -4,15 +4,15 @@ use std::{collections::BTreeMap, ops::RangeBounds};
 use super::{GroupId, topics::TopicId};
 use crate::{image, mvcc::Position};
 
-/// The next events that a group of watches needs: their position in history, and their topic.
+/// Says what a group of watches needs next: the events of this topic, from this position in history on.
 pub type Need = (Position, TopicId);
 
 #[derive(Debug, Default, Clone)]
 struct TopicBehind {
     /// The number of the topic's groups that are behind.
     groups: usize,
-    /// The number of the last slice of history that was read before a group of this topic fell behind. That slice and
-    /// earlier ones lack the topic's events.
+    /// The slices of history up to and including this number lack the topic's events, because they were read before any
+    /// of its groups fell behind.
     last_slice_without: u64,
 }
 

@@ -59,11 +59,11 @@ impl Event {
     }
 }
 
-/// Events in order. A clone shares them and their encoding.
+/// An ordered list of events. Clones share the events and their encoded bytes.
 #[derive(Debug, Clone)]
 pub struct Events {
     shared: Arc<Shared>,
-    /// The number of events at the beginning that are left out.
+    /// The number of leading events in `shared` that are not part of this list.
     skipped: usize,
     bytes: usize,
     /// Whether the list has all remaining events of its last revision. If not, the watch's next update continues that

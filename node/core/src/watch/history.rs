@@ -39,7 +39,8 @@ pub(super) struct Slice {
 
 image!(Slice { first, end, number, events });
 
-/// The delivery that is in progress: the group being served, and its first watch that has not been served yet.
+/// A delivery to one group of watches that is in progress. It may take several steps; `from` is the first watch that
+/// has not been served yet.
 #[derive(Debug, Clone)]
 pub(super) enum Delivery {
     Events {
@@ -402,9 +403,9 @@ impl WatchHub {
         self.groups.remove(id);
     }
 
-    /// Adds a group to `live` if it has caught up, and otherwise to `behind`. Its watches need the events from `next`
-    /// on. The group must not be in either yet. It is merged with any group of the same topic at the same position. An
-    /// empty group is deleted instead.
+    /// Adds a group to `live` if it has caught up, and otherwise to `behind`. It must not be in either yet. If its
+    /// topic already has a group at that position, the two are merged. An empty group is deleted instead. `next` is the
+    /// position of the first event that the group needs.
     pub(super) fn place_group(&mut self, id: GroupId, next: Position, revision: Revision) {
         if self.groups[id].watches.is_empty() {
             self.groups.remove(id);

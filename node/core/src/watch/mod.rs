@@ -180,7 +180,8 @@ struct Stream {
     /// Bytes of events in watch updates that the stream has not taken yet.
     undelivered: usize,
     next_id: WatchId,
-    /// The watches that left their group because this stream was full.
+    /// The watches that left their group because this stream was full. The position says where in history each one
+    /// resumes.
     waiting: BTreeSet<(Position, WatchSlot)>,
     is_closed: bool,
 }
@@ -226,8 +227,8 @@ pub struct WatchHub {
     topics: Topics,
     groups: Slots<Group>,
     live: BTreeMap<TopicId, GroupId>,
-    /// The position of the first change that has not been checked against the live groups, which may still need its
-    /// events. `None` if the live groups have received everything.
+    /// Changes from this position on have not been matched against the live groups yet, so those groups may still need
+    /// their events. `None` if the live groups have received everything.
     unchecked: Option<Position>,
     /// The groups that are behind, without the one that is being served.
     behind: Behind,
@@ -239,7 +240,7 @@ pub struct WatchHub {
     turn_is_oldest: bool,
     /// Groups that were served in this turn.
     served_in_turn: usize,
-    /// The streams that requested progress in this step, each with its number of requests.
+    /// The number of progress requests that each stream made in this step.
     progress_asked: BTreeMap<StreamSlot, usize>,
     /// The streams that have room again and whose waiting watches are to be resumed. A stream may have filled up again
     /// since it was added to this set.

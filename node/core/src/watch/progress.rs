@@ -34,10 +34,11 @@ impl Unanswered {
         self.told = self.told.max(revision);
     }
 
-    /// Returns the header revision for an update with these events while a progress request is waiting: the newest
-    /// revision that the stream has been sent, including these events. The store's revision is not used, because the
-    /// progress request cannot be answered until all watches have reached every revision sent so far. While clients
-    /// keep writing, the watches might never catch up with the store.
+    /// Returns the revision to put in the header of an update with `events` while a progress request is waiting. It is
+    /// the newest revision sent on the stream, counting `events`.
+    ///
+    /// The request cannot be answered until all watches have reached every revision sent so far. If headers carried the
+    /// store's revision, that might never happen while clients keep writing.
     pub fn header_of(&mut self, events: &Events) -> Revision {
         self.tell(events.last().map_or(self.told, |event| event.record.modified()));
         self.told

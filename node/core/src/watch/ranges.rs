@@ -9,7 +9,7 @@ use crate::{
     mvcc::{KeyRange, RangeEnd},
 };
 
-/// Ranges of more than a single key, each with the number of its topic.
+/// An interval tree that maps key ranges to the ids of their topics. It holds no single-key ranges.
 #[derive(Debug, Clone, Default)]
 pub struct Ranges {
     root: Link,
@@ -53,8 +53,8 @@ impl Ranges {
     /// Calls `found` with the topic of each range that contains `key`. Returns the number of ranges visited.
     pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) -> usize {
         let mut visited = 0;
-        // The nodes to visit, each with a flag that is set if all ranges in its subtree are known to start at or before
-        // the key.
+        // A stack of `(node, all_start_by)` to visit. The flag is set if all ranges in the node's subtree are known to
+        // start at or before `key`.
         let mut nodes = Vec::from_iter(self.root.as_deref().map(|root| (root, false)));
         while let Some((node, all_start_by)) = nodes.pop() {
             if !is_before(key, &node.end) {
@@ -123,7 +123,7 @@ fn remove(tree: Link, removed: (&KeyRange, usize)) -> Link {
     Some(balance(node))
 }
 
-/// Takes the smallest range out of a tree.
+/// Removes the node with the smallest range from a tree. Returns that node and the remaining tree.
 fn take_first(mut node: Box<Node>) -> (Box<Node>, Link) {
     match node.children[SMALLER].take() {
         None => {

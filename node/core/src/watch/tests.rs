@@ -285,7 +285,8 @@ fn with_overlapping_watches(watches: usize, store: &Store) -> WatchHub {
     hub
 }
 
-/// Lets all watches catch up, within the limit of each step.
+/// Runs the hub until all watches have caught up, and returns the updates. Asserts that no step exceeds the limit on
+/// updates.
 fn catch_up(hub: &mut WatchHub, store: &Store) -> Vec<WatchUpdate> {
     let mut all = Vec::new();
     while hub.has_work(store) {

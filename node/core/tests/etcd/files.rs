@@ -72,7 +72,8 @@ pub fn for_each_version(check: impl Fn(&Files)) {
     }
 }
 
-/// Extracts the names and contents of the only segment, the only snapshot file and the backend.
+/// Unpacks an archived data directory. Returns `(file name, content)` for its WAL segment, its snapshot file and its
+/// backend, in that order. There must be exactly one of each.
 fn unpack(archive: &[u8]) -> [(String, Vec<u8>); 3] {
     let mut tar = Vec::new();
     lzma_rs::xz_decompress(&mut &archive[..], &mut tar).expect("an xz file");

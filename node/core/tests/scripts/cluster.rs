@@ -96,7 +96,7 @@ impl Cluster {
         self.members[&id].replica.as_ref()
     }
 
-    /// The position of the last durable entry of a member.
+    /// Returns the index and term of the last entry that is durable on member `id`.
     pub fn durable(&self, id: u64) -> (Index, Term) {
         let durable = &self.members[&id].disk.durable;
         durable.entries.last().map_or(durable.before, |entry| (Index(entry.index), Term(entry.term)))

@@ -174,7 +174,7 @@ pub fn elect(cluster: &mut Cluster, id: u64) {
     let ids = cluster.ids();
     cluster.stabilize(&ids);
     assert_eq!(cluster.replica(id).map(|replica| replica.status().leader.0), Some(id), "{id} was not elected");
-    // A heartbeat tells all members the last commit index. Then no member starts an election for a while.
+    // Send a heartbeat, which tells all members the latest commit index and restarts their election timers.
     cluster.tick(id);
     cluster.stabilize(&ids);
     cluster.trace.truncate(before);

@@ -61,7 +61,7 @@ impl Names {
         })
     }
 
-    /// A message without its sender and receiver.
+    /// Formats a message for a trace, leaving out its sender and receiver.
     pub fn message(&mut self, message: &raftpb::Message) -> String {
         use raftpb::MessageType::*;
         let (index, term, commit) = (message.index(), message.term(), message.commit());

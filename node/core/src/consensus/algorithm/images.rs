@@ -141,7 +141,8 @@ impl Image for Inflights {
     }
 }
 
-/// The lowest index for which `free_to` frees a slot, which is the index of the oldest append in flight.
+/// Returns the index of the oldest append in flight. A binary search finds it: it is the lowest index for which
+/// `free_to` frees a slot.
 fn first_index(inflights: &Inflights) -> u64 {
     let frees = |index| {
         let mut copy = inflights.clone();

@@ -24,8 +24,8 @@ use crate::{
     types::MemberId,
 };
 
-/// The largest election timeout (in ticks) and the largest number of appends in flight that a loaded image may specify.
-/// No flag allows more. The check keeps a damaged image from causing a huge allocation.
+/// The upper bound for two settings in a loaded image: the election timeout in ticks, and the number of appends in
+/// flight. No flag allows more. The bound keeps a damaged image from causing a huge allocation.
 const SETTING_MAX: usize = 1 << 16;
 
 pub struct Algorithm(Raft<Log>);
@@ -72,8 +72,8 @@ impl Algorithm {
         Algorithm(settings.start(log).expect("a recovered log is a valid start"))
     }
 
-    /// Hands raft-rs a local message about `member`, such as a report that it is unreachable or a request for a
-    /// transfer.
+    /// Hands raft-rs a local message about `member`, for example to report the member as unreachable or to transfer
+    /// leadership to it.
     pub fn tell(&mut self, kind: MessageType, member: MemberId) {
         // An error means that the current role does not need the message.
         let _ = self.0.step(Message { msg_type: kind, from: member.0, ..Message::default() });
@@ -158,8 +158,8 @@ struct State {
     votes: Vec<(u64, bool)>,
     progress: Vec<(u64, Progress)>,
     messages: Vec<Message>,
-    /// Pending read index requests. Each is stored with its read index and the members that have confirmed the leader
-    /// for it so far.
+    /// One `(request, (read index, members))` per pending read index request. `members` holds the ids of the members
+    /// that have confirmed the leader so far.
     unconfirmed_reads: Vec<(Message, (u64, Vec<u64>))>,
     confirmed_reads: Vec<(u64, Bytes)>,
 }

@@ -37,8 +37,8 @@ mod tests;
 pub use reader::{Next, Reader, Totals};
 pub use writer::{Row, Rows, Source, TRANSACTION, Writer};
 
-/// The place where a file may hold a checksum of all its pages: the bytes of page 0 after the meta. bbolt ignores these
-/// bytes, and the writer leaves them zero.
+/// The byte range in which a file may store a checksum of all its pages. It lies in page 0, right after the meta. bbolt
+/// ignores these bytes, and the writer leaves them zero.
 pub const CHECKSUM_PLACE: Range<usize> = page::META_BYTES..page::META_BYTES + 16;
 
 /// Damage in a bbolt file.

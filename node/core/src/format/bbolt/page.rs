@@ -14,7 +14,7 @@ pub(super) const HEADER_BYTES: usize = 16;
 pub(super) const ELEMENT_BYTES: usize = 16;
 /// The size of a meta including the header of its page, in bytes.
 pub(super) const META_BYTES: usize = HEADER_BYTES + 64;
-/// The size of the fields at the beginning of a bucket's value, in bytes.
+/// The size of the header (root page and sequence number) with which a bucket's value begins, in bytes.
 pub(super) const BUCKET_BYTES: usize = 16;
 /// The longest key that bbolt accepts, in bytes.
 pub(super) const KEY_BYTES_MAX: usize = 32_768;
@@ -25,7 +25,7 @@ pub(super) const BRANCH: u16 = 0x01;
 pub(super) const LEAF: u16 = 0x02;
 pub(super) const META: u16 = 0x04;
 pub(super) const FREELIST: u16 = 0x10;
-/// The flag of a leaf's element that is a bucket.
+/// The flag that marks a leaf element as a bucket.
 pub(super) const BUCKET: u32 = 0x01;
 
 const MAGIC: u32 = 0xed0c_daed;

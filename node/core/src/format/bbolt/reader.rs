@@ -61,7 +61,8 @@ pub struct Totals {
     /// The number of pages that no tree reaches. Our writer leaves no such pages, so if one of its files has any, the
     /// pointer to a tree's root is damaged.
     pub free_pages: u64,
-    /// The transaction of the newest meta. It tells whether a file was changed after our writer created it.
+    /// The transaction number in the newest meta page. It shows whether the file was changed after our writer created
+    /// it.
     pub transaction: u64,
 }
 
@@ -70,7 +71,7 @@ pub struct Reader {
     file_bytes: u64,
     pending: Option<PendingRead>,
     given: Option<Bytes>,
-    /// The first meta, needed until the second one is read.
+    /// The result of parsing the first meta page. It is kept until the second meta page has been read.
     first: Result<Meta, Damage>,
     meta: Meta,
     reached: PageSet,

@@ -93,7 +93,7 @@ struct Leaf {
     next: usize,
     /// The offset where the key of the next element must begin.
     data: usize,
-    /// The key of the last element, empty at the beginning.
+    /// The byte range of the previous element's key within the page. Empty before the first element.
     last: Range<usize>,
     bounds: Bounds,
 }
@@ -197,7 +197,7 @@ impl Branch {
         Ok(Branch { children, next: 0, bounds })
     }
 
-    /// The bounds of the current child.
+    /// Returns the range of keys that the child being visited may contain.
     fn bounds(&self) -> Bounds {
         let ceiling = self.children.get(self.next).map(|child| child.key.clone());
         Bounds {

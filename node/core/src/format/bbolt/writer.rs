@@ -68,7 +68,7 @@ pub struct Writer<S> {
     expected: Extent,
 }
 
-/// The page of a file's directory, and the file's size in pages.
+/// The two results that the meta pages need: the root page of the bucket directory, and the file's size in pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Extent {
     root: PageId,
@@ -139,7 +139,7 @@ struct Leaf {
     /// The size of the leaf including header and elements.
     bytes: usize,
     first: Vec<u8>,
-    /// The elements as in the file, except that each `pos` is relative to the first key.
+    /// The leaf's elements in their file encoding, except that each `pos` is still an offset into `data`.
     elements: Vec<u8>,
     data: Vec<u8>,
 }
@@ -162,8 +162,8 @@ impl Pages {
         self.out.as_ref().map_or(0, Vec::len)
     }
 
-    /// Returns the bytes written so far. The buffer for the next chunk is a little larger than this chunk, because the
-    /// sizes of chunks vary by up to one leaf.
+    /// Takes the output written since the last call. The new buffer gets a little more capacity than this chunk needed,
+    /// because chunk sizes vary by up to one leaf.
     fn take(&mut self) -> Option<Vec<u8>> {
         let out = self.out.as_mut().filter(|out| !out.is_empty())?;
         let room = Vec::with_capacity(out.len() + out.len() / 8);
@@ -280,7 +280,8 @@ impl Leaf {
         self.count > 0 && !fits && well_filled
     }
 
-    /// Adds an element. `put` appends its value, and is `None` in the pass that only measures.
+    /// Adds an element. The callback `put` appends the element's value. It is `None` in the first pass, which only
+    /// measures sizes.
     fn push(&mut self, flags: u32, key: &[u8], value_len: usize, put: Option<impl FnOnce(&mut Vec<u8>)>) {
         assert!((1..=KEY_BYTES_MAX).contains(&key.len()), "a key of {} bytes", key.len());
         assert!(value_len <= VALUE_BYTES_MAX, "a value of {value_len} bytes");

@@ -5,7 +5,7 @@ use crate::{lease::Leases, mvcc::KeyList, state_machine::auth::Auth, types::Leas
 #[derive(Default)]
 pub struct AttachedKeys {
     keys: KeyList,
-    /// The lease of each key.
+    /// `leases[i]` is the lease to which key `i` of `keys` is attached.
     leases: Vec<LeaseId>,
 }
 

@@ -114,9 +114,9 @@ impl WrittenKeys {
 }
 
 impl Store {
-    /// The footprint of these writes, or `None` if a transaction that makes them changes nothing. That happens if it
-    /// neither puts a key nor deletes an existing one. It also happens if the transaction fails, because a put with
-    /// `ignore_value` or `ignore_lease` refers to a key that the transaction has deleted.
+    /// Returns the footprint of a transaction's writes, or `None` if the transaction changes nothing. That is the case
+    /// if it neither puts a key nor deletes an existing one. It is also the case if the transaction fails because it
+    /// deletes a key and then puts that key with `ignore_value` or `ignore_lease`.
     pub(super) fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
@@ -133,7 +133,7 @@ impl Store {
 /// Ranges that do not overlap, in ascending order.
 #[derive(Debug, Default)]
 struct Ranges {
-    /// The start and then the end of each range. The end is empty for an unbounded range.
+    /// Two keys per range: its start, followed by its end. The end is empty for an unbounded range.
     borders: KeyList,
     /// The index in `borders` of each range's start.
     starts: Vec<u32>,

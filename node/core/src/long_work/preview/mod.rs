@@ -55,8 +55,8 @@ impl Preview {
             Action::Txn(txn) => self.knows_keys_of(txn, &mut Vec::new()),
             Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
             Action::Propose(_) | Action::Apply(_) | Action::ReadKeys(_) | Action::Administer => false,
-            // Check a renewal against the preview, because the lease could expire while the renewal waited for the
-            // state machine. A denial may be wrong, so the caller must not trust it.
+            // Check the permissions for a renewal against the preview, because the lease could expire if the renewal
+            // waited for the state machine. The preview may wrongly deny, so the caller must not trust a denial.
             Action::RenewLease(id) if self.state.auth.is_enabled() && self.grown.contains(id) => {
                 let mut state = StateMachine::clone(&self.state);
                 self.grown.attach(id, &mut state.leases);
@@ -89,9 +89,9 @@ impl Preview {
         Some(applied)
     }
 
-    /// Whether the preview can decide the command's permissions. For each lease that the puts name, it first attaches
-    /// the keys that the long command adds. Returns false if a put names a lease and permission is denied, because such
-    /// a denial may be wrong.
+    /// Whether the preview's permission check for this command can be trusted. It cannot if a put names a lease and the
+    /// check denies the command, because such a denial may be wrong. Before the check, each lease in `puts` is given
+    /// the keys that the long command attaches to it.
     fn knows_rights(&mut self, caller: &Caller, command: &Command, puts: &[&Put]) -> bool {
         let leases = BTreeSet::from_iter(puts.iter().map(|put| put.lease).filter(|lease| *lease != LeaseId(0)));
         if leases.is_empty() || !self.state.auth.is_enabled() {

@@ -57,8 +57,8 @@ impl<O: SortKey> Builder<O> {
 }
 
 impl<O: SortKey> BTree<O> {
-    /// Returns a function like [`BTree::get`] for keys that are looked up in ascending order. It looks for each leaf
-    /// only once.
+    /// Returns a lookup function that works like [`BTree::get`], but must be called with keys in ascending order. It
+    /// descends the tree once per leaf instead of once per key.
     pub fn get_ascending<'a>(&'a self) -> impl FnMut(&O::Key) -> Option<&'a Record> {
         let mut last: Option<(&Leaf, Option<&O::Key>)> = None;
         let mut keys_in_leaf = 0;
@@ -90,7 +90,8 @@ impl<O: SortKey> BTree<O> {
         }
     }
 
-    /// Inserts records that come in ascending order of keys. It looks for each leaf only once.
+    /// Inserts records, which must be in ascending key order. It descends the tree once per leaf instead of once per
+    /// record.
     pub fn insert_ascending(&mut self, records: impl Iterator<Item = Record>) {
         self.fill(records, Leaf::insert::<O>);
     }

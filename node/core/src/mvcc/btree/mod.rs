@@ -236,7 +236,7 @@ impl<O: SortKey> BTree<O> {
     }
 }
 
-/// The new right sibling if an insertion has split a node, together with the separator between the two nodes.
+/// `Some((separator, new right sibling))` if an insertion has split a node.
 type Split<B> = Option<(B, Node<B>)>;
 /// The result of an insertion: the record that it replaced, if any, and the node that it split off, if any.
 type Inserted<B> = (Option<Record>, Split<B>);
@@ -291,7 +291,7 @@ impl<B: Clone> Node<B> {
         }
     }
 
-    /// Appends the next node, which has the same depth. `separator` lies between the two.
+    /// Merges `right`, the next node at the same depth, into this node. `separator` is the key that separated them.
     fn append(&mut self, separator: B, right: Node<B>) {
         match (self, right) {
             (Node::Leaf(left), Node::Leaf(right)) => Arc::make_mut(left).append(&right),
@@ -340,7 +340,7 @@ impl<B: Clone> Branch<B> {
         (replaced, self.adopt(at, separator, right))
     }
 
-    /// Inserts the node that was split off the child at index `at`.
+    /// Adds `right`, which was split off the child at index `at`, as the next child. This branch may split in turn.
     fn adopt(&mut self, at: usize, separator: B, mut right: Node<B>) -> Split<B> {
         // Merge the new node with the next one if both fit into one. Otherwise keys that arrive in descending order
         // just after a full leaf would each end up in a leaf of their own.

@@ -79,8 +79,7 @@ impl SortKey for SameTag {
     }
 }
 
-/// A series of writes, as a tuple: insert (or else remove), ascending (or else descending), the first key, the number
-/// of keys, and the step between keys.
+/// A series of insertions or removals: `(inserts, ascends, first key, number of keys, step between keys)`.
 type Run = (bool, bool, u16, u16, u16);
 
 fn check_map<O: SortKey<Key = [u8], Separator = Key> + Clone>(

@@ -1,8 +1,8 @@
 //! Elections without pre-votes.
 use super::*;
 
-/// Whether member 1 campaigns within two election timeouts, while member 2 asks for its vote in a new term before each
-/// tick.
+/// Lets member 2 request member 1's vote before each tick, each time in a new term. The arguments describe the last
+/// entry in member 2's log. Returns whether member 1 still campaigns within two election timeouts.
 fn campaigns_beside_a_candidate(last_index: u64, last_term: u64) -> bool {
     let mut member = cluster(3).remove(0);
     let initial_members: Vec<_> = (1..=3).map(initial_member).collect();

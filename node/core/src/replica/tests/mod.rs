@@ -139,7 +139,7 @@ impl TestMember {
         self.writing.iter().flat_map(|batch| &batch.entries).map(|entry| entry.data.len() as u64).sum()
     }
 
-    /// The results of all requests that were answered, by ticket.
+    /// Returns `(ticket, result)` for each request that has been answered.
     fn answers(&self) -> Vec<(u64, Result<(), RequestError>)> {
         let answers = self.outputs.iter().filter_map(|output| match output {
             Output::Respond { ticket, answer } => Some((ticket.0, answer.result.clone().map(|_| ()))),
@@ -324,7 +324,7 @@ fn a_follower_whose_disk_hangs_accepts_a_limited_number_of_bytes() {
         (PENDING_WRITES_BYTES_MAX / 2..PENDING_WRITES_BYTES_MAX + 2 * APPEND_BYTES_MAX).contains(&accepted),
         "{accepted} bytes"
     );
-    // Once the disk continues, the follower accepts entries again.
+    // Once its disk has completed the pending writes, the follower accepts entries again.
     members[1].sync(usize::MAX);
     let next = members[1].replica.consensus.last_index().0;
     members[1].receive((next..next + many).map(append));
@@ -354,7 +354,8 @@ fn a_leader_accepts_a_limited_number_of_forwarded_bytes() {
     });
     let accepted = members[0].written_bytes();
     assert!(accepted <= UNCOMMITTED_BYTES_MAX + (2 << 20), "{accepted} bytes");
-    // Deferred proposals are appended once the others are committed. Proposals beyond the limit are lost.
+    // The deferred proposals are appended once the earlier ones are committed. Those that exceeded the limit on
+    // deferred proposals are lost.
     members[0].replica.consensus.report_unreachable(MemberId(2));
     (0..40).for_each(|_| {
         members[0].tick();
@@ -379,7 +380,7 @@ fn a_member_without_a_leader_queues_a_limited_number_of_bytes() {
         queued * 1_500_000 <= limits::PENDING_PROPOSALS_BYTES_MAX + 1_500_000 && queued > 30,
         "{queued} are queued"
     );
-    // The queue is forwarded in messages that a peer stream accepts.
+    // Once there is a leader, the queued proposals are forwarded in messages small enough for a peer stream.
     elect(&mut members[1..], 0);
     members[1].tick();
     let heartbeats = members[1].sent_to(1);

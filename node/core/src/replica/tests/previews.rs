@@ -18,8 +18,8 @@ fn grant(ticket: u64, id: i64) -> Input {
     proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60, ttl_min: None })
 }
 
-/// A cluster of one member, which has lease 1. The member is applying a long command whose preview is ready: the
-/// request with ticket 1, which deletes a key at revision 3.
+/// Builds a one-member cluster that has lease 1 and is in the middle of a long command. The command has ticket 1 and
+/// deletes a key at revision 3. Its preview is ready.
 fn previewing() -> Vec<TestMember> {
     let mut members = cluster(1);
     elect(&mut members, 0);
@@ -44,7 +44,7 @@ fn finish(members: &mut [TestMember]) -> Vec<Output> {
     run(members, [Input::Applied(command.apply())])
 }
 
-/// The ticket and the revision of each answer to a write.
+/// Returns `(ticket, revision)` for each answer to a write in `outputs`.
 fn answers(outputs: &[Output]) -> Vec<(u64, i64)> {
     let answers = outputs.iter().filter_map(|output| match output {
         Output::Respond { ticket, answer } => Some((ticket.0, answer.revision.0)),

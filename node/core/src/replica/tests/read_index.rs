@@ -10,13 +10,13 @@ fn request(from: u64, to: u64, context: &[u8]) -> RaftMessage {
     request
 }
 
-/// Takes the leader's responses: the follower and the context of each.
+/// Takes the read index responses that the leader has sent. Returns `(receiver's id, context)` for each.
 fn responses(leader: &mut TestMember) -> Vec<(u64, Vec<u8>)> {
     let responses = leader.sent.extract_if(.., |message| message.msg_type == MessageType::MsgReadIndexResp);
     responses.map(|response| (response.to, response.entries[0].data.to_vec())).collect()
 }
 
-/// One follower receives the leader's heartbeats, and the leader receives its answers.
+/// Confirms the leader by delivering its heartbeats to member 2, and member 2's answers back to it.
 fn confirm(members: &mut [TestMember]) {
     let is_heartbeat = |message: &mut RaftMessage| message.msg_type == MessageType::MsgHeartbeat && message.to == 2;
     let heartbeats: Vec<_> = members[0].sent.extract_if(.., is_heartbeat).collect();

@@ -30,7 +30,7 @@ fn number() -> impl Strategy<Value = Number> {
     prop_oneof![4 => Just(Number::Near(0)), 3 => (-4i64..5).prop_map(Number::Near), 1 => exactly.prop_map(Number::Exactly)]
 }
 
-/// A message whose numbers are relative to the state of its receiver.
+/// A template for a message. Its terms and indexes may be given relative to the receiver's state.
 #[derive(Debug, Clone)]
 struct Template {
     kind: MessageType,

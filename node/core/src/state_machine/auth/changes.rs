@@ -184,8 +184,8 @@ impl Auth {
         Ok(())
     }
 
-    /// Grants a permission to a role. As in etcd, it replaces only the first permission with the same key, and only if
-    /// that also has the same range end.
+    /// Grants a permission to a role. As in etcd, only the role's first permission with the same key is examined. If
+    /// its range end matches too, it is replaced. Otherwise the new permission is added.
     fn grant_permission(&mut self, name: &str, permission: Option<&Permission>) -> Outcome {
         let permission = permission.ok_or(RequestError::PermissionNotGiven)?;
         range_of(permission).ok_or(RequestError::InvalidAuthManagement)?;

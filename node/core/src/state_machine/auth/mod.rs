@@ -39,8 +39,8 @@ pub struct Auth {
     revision: Option<u64>,
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<Role>>,
-    /// The auth revision before which all log-ins are invalid. It is set when authentication is disabled. It is also
-    /// set when a snapshot is loaded, because a snapshot does not show what has changed since a log-in.
+    /// Log-ins made before this auth revision are invalid. The field is updated when authentication is turned off. It
+    /// is also updated when a snapshot is loaded, because a snapshot does not show what has changed since a log-in.
     logins_since: u64,
 }
 

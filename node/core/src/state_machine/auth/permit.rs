@@ -206,8 +206,8 @@ impl Case<'_> {
         self.permitted_from(right, key).map(drop)
     }
 
-    /// Checks a permission on a range, which several roles may cover together. An empty range needs the permission on
-    /// its start key.
+    /// Checks that the caller has `right` on the whole range. Different roles may cover different parts of it. For an
+    /// empty range, the start key is checked.
     fn range(&self, right: Right, range: &KeyRange) -> Decision {
         let mut from = &range.start;
         loop {

@@ -14,7 +14,7 @@ pub enum End {
     Never,
 }
 
-/// The starts and ends of ranges, sorted. No range overlaps or touches another one.
+/// A sorted list of `(start, end)` key ranges. No range overlaps or touches another one.
 #[derive(Debug)]
 pub struct Ranges(Vec<(Bytes, End)>);
 

@@ -28,7 +28,7 @@ impl Auth {
         self.roles.iter().map(|(name, role)| (&**name, role.row.encode_to_vec()))
     }
 
-    /// The encoded rows of the user and of the role with this name. A row is empty if there is no such user or role.
+    /// Returns the encoded `[user row, role row]` for this name. A row is empty if there is no such user or role.
     pub fn rows_named(&self, name: &str) -> [Vec<u8>; 2] {
         let user = self.users.get(name).map(|user| user.row.encode_to_vec());
         let role = self.roles.get(name).map(|role| role.row.encode_to_vec());

@@ -83,7 +83,8 @@ impl Builder {
         let store = self.records.finish(self.compacted.unwrap_or(NEVER_COMPACTED)).map_err(|invalid| {
             BackendError::Row { bucket: KEY.into(), key: invalid.row.to_vec(), reason: invalid.reason }
         })?;
-        // etcd writes no index before it applies its first entry. So an empty backend without an index is valid.
+        // etcd does not write `consistent_index` until it applies its first entry, so an empty backend may lack that
+        // row.
         let is_empty = store.history(Revision(0)).next().is_none() && self.leases.iter().next().is_none();
         let is_new = is_empty && self.members.is_empty() && self.term == Term(0) && self.digest.is_none();
         let index = self.index.or(is_new.then_some(Index(0)));

@@ -20,12 +20,12 @@ use crate::{
 /// Rows of the bucket `meta` that are not in the hash.
 const NOT_HASHED: [&[u8]; 4] = [CONSISTENT_INDEX, TERM, STORAGE_VERSION, DIGEST];
 
-/// A state machine as of one index, as rows. There may be many records and leases, so their rows are created on demand.
-/// The few other rows are created at once.
+/// Presents a state machine as the rows of a backend. The rows for records and leases are created on demand, because
+/// there may be many. The few other rows are created up front.
 #[derive(Debug, Clone)]
 pub struct View {
     state_machine: StateMachine,
-    /// The other rows, by bucket.
+    /// All rows except those for records and leases, by bucket and key.
     rows: BTreeMap<&'static str, BTreeMap<Bytes, Bytes>>,
 }
 

@@ -147,7 +147,7 @@ impl TryFrom<pb::RequestOp> for Op {
             Some(Request::RequestPut(put)) => Op::Put(put.into()),
             Some(Request::RequestDeleteRange(delete)) => Op::Delete(delete.into()),
             Some(Request::RequestTxn(txn)) => Op::Txn(txn.try_into()?),
-            // etcd returns the same error for an operation without content.
+            // etcd also answers an empty operation with "key not found".
             None => return Err(RequestError::KeyNotFound),
         })
     }

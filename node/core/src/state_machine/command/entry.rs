@@ -62,7 +62,7 @@ pub struct LoggedCommand {
     pub command: Result<Command, RequestError>,
 }
 
-/// The data of an entry without its header.
+/// An encoded command. Appending a header turns it into the data of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedCommand(Vec<u8>);
 
@@ -216,7 +216,6 @@ impl EncodedCommand {
         self.0.into()
     }
 
-    /// Decodes the command that was encoded.
     pub fn decode(&self) -> Command {
         let logged = LoggedCommand::decode(Bytes::copy_from_slice(&self.0)).expect("this version encoded it");
         logged.command.expect("only valid commands are encoded")

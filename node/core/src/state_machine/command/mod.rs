@@ -197,7 +197,7 @@ pub enum Command {
     LeaseRevoke {
         id: LeaseId,
     },
-    /// Leases, and how many seconds each had left when the leader proposed this. 0 means the full TTL.
+    /// Records how many seconds each listed lease had left when the leader proposed this command. 0 means the full TTL.
     LeaseCheckpoint {
         remaining: Vec<(LeaseId, i64)>,
     },

@@ -27,7 +27,8 @@ const FIRST_NUMBER: u32 = pb::RangeRequest::LIMIT;
 /// The number of fields in `RangeRequest` after the key and the range end. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
 
-/// The encoded transaction of an entry, and its header.
+/// Splits an entry's data into the still encoded transaction and the decoded request header. Returns `None` unless the
+/// entry consists of exactly these two fields, in that order.
 pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
     let mut rest = &data[..];
     let (pb::InternalRaftRequest::TXN, txn) = wire::take_delimited(&mut rest)? else { return None };
@@ -72,7 +73,8 @@ pub fn count_operations(txn: &[u8], max: usize) -> Option<usize> {
     Some(max - count_down(txn, TXN_DEPTH_MAX, max)?)
 }
 
-/// Subtracts the number of operations in `message` from `left`.
+/// Returns `left` minus the number of operations in the encoded transaction `message`. Returns `None` if `left` runs
+/// out, if the nesting exceeds `depth`, or if the transaction is not in the plain form.
 fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize> {
     let depth = depth.checked_sub(1)?;
     while !message.is_empty() {
@@ -103,7 +105,8 @@ pub fn has_only_ranges(mut txn: &[u8]) -> bool {
     true
 }
 
-/// A range, a put or a deletion. Each has bytes in its first two fields, and numbers in the others.
+/// The protobuf fields of a range, put or delete request. In all three, the first two fields are byte strings and the
+/// rest are numbers.
 #[derive(Default)]
 struct Flat<'a> {
     bytes: [&'a [u8]; 2],

@@ -60,9 +60,9 @@ impl Operand for Value<'_> {
 }
 
 pub struct Column<T> {
-    /// The suffix minimums, as pairs of a batch and its minimum value. A batch is listed if its minimum is lower than
-    /// those of all later batches, so the last batch is always listed. To get the minimum over all batches from some
-    /// batch on, take the first pair at or after that batch.
+    /// The suffix minimums, stored as `(batch, minimum of that batch)`. A batch is listed only if its minimum is lower
+    /// than that of every later batch, so the last batch is always listed. The minimum over batch `b` and all later
+    /// batches is therefore in the first pair with `batch >= b`.
     least: Vec<(u32, T)>,
     /// Like `least`, but for the greatest value.
     greatest: Vec<(u32, T)>,
@@ -118,7 +118,7 @@ impl<T: Operand> Column<T> {
 /// The operands of "not equal" compares, in a hash table. Its buckets are sorted, because a client may choose operands
 /// that all fall into one bucket.
 struct Unwanted<T> {
-    /// Each operand, with the last batch that contained it.
+    /// One `(operand, batch)` per operand. `batch` is the last batch in which a key had that value, if any.
     operands: Vec<(T, Option<u32>)>,
     /// The index in `operands` where each bucket starts, and where the last one ends.
     starts: Vec<u32>,

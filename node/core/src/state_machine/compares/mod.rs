@@ -20,8 +20,8 @@ const SINGLY_MAX: usize = 32;
 
 pub(super) struct Compares<'a> {
     store: &'a Store,
-    /// The precomputed result for each transaction that has compares. Each result is consumed when it is asked for.
-    /// `None` if compares are evaluated one by one instead.
+    /// The precomputed results: one `(transaction, whether its compares hold)` per transaction that has compares.
+    /// [`Compares::hold`] consumes them in order. `None` if compares are evaluated one by one instead.
     decided: Option<vec::IntoIter<(&'a Txn, bool)>>,
 }
 
@@ -54,7 +54,8 @@ fn holds(store: &Store, compare: &Compare) -> bool {
     demand.is_met_by(records.next()) && records.all(|record| demand.is_met_by(Some(record)))
 }
 
-/// Returns each transaction that has compares, and whether all its compares hold.
+/// Evaluates the compares of `txn` and of its nested transactions together. Returns one
+/// `(transaction, whether all its compares hold)` per transaction that has compares.
 fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bool)> {
     let mut decided = Vec::new();
     let mut list = CompareList::with_capacity(count);

@@ -23,7 +23,7 @@ const FETCHED_TOGETHER: usize = 64;
 
 #[derive(Default)]
 pub struct RangeCompares {
-    /// The start and then the end of each range. The end is empty for an unbounded range.
+    /// Two keys per range: its start, followed by its end. The end is empty for an unbounded range.
     borders: KeyList,
     cases: Vec<Case>,
 }
@@ -103,11 +103,12 @@ struct Pass<'a> {
     /// A column for each numeric field that is compared, and `None` for the others.
     numbers: [Option<Column<i64>>; Field::COUNT],
     values: Option<Column<Value<'a>>>,
-    /// The length of the longest operand, plus one. The rest of a value cannot change any result.
+    /// The number of leading bytes of a stored value that can affect a compare. It is the length of the longest
+    /// operand, plus one.
     value_bytes: usize,
     /// The number of records read so far.
     read: u32,
-    /// The fields of the most recently read records.
+    /// One `(numeric fields, value)` per recently read record.
     recent: Vec<([i64; Field::COUNT], &'a [u8])>,
 }
 
