@@ -46,7 +46,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The first clause of the text, with `#` in place of every word that has a digit or a quote.
+/// Returns the first clause of `text`, with `#` in place of words that contain a digit or a quotation mark.
 fn without_details(text: &str) -> String {
     let clause = text.split([',', ';', '(', '\n']).next().unwrap_or_default();
     let mut words: Vec<_> = clause.split_whitespace().collect();

@@ -159,7 +159,8 @@ pub enum Body {
     Renew {
         ttl: i64,
     },
-    /// The times are in seconds. If there is no such lease, `granted` is 0 and `left` is -1.
+    /// `granted` is the lease's full TTL and `left` its remaining TTL, both in seconds. If there is no such lease, they
+    /// are 0 and -1.
     TimeToLive {
         granted: i64,
         left: i64,
@@ -177,7 +178,7 @@ pub enum Body {
         created: i64,
     },
     Leader(KeyValue),
-    /// The observed leaders, each with the revision in its response's header.
+    /// The responses to `Observe`. Each is a pair of the revision in its header and the leader's key.
     Observed(Vec<(i64, KeyValue)>),
     Status {
         raft: RaftStatus,
@@ -194,7 +195,7 @@ pub enum Body {
         compacted: i64,
         revision: i64,
     },
-    /// The content of a backup. Each lease comes with its TTL.
+    /// The content of a backup. `leases` has one `(id, TTL)` per lease.
     Snapshot {
         revision: i64,
         content: Content,
@@ -277,7 +278,7 @@ pub enum LeaseAnswer {
 pub enum Queue {
     Writes,
     Reads,
-    /// The bytes of events that are waiting in one watch stream.
+    /// The events that are waiting in one watch stream. This queue's length is measured in bytes.
     WatchBytes,
 }
 
@@ -422,9 +423,9 @@ pub enum Event {
         persist: u64,
         what: Text,
     },
-    /// A digest of everything that can be read from a node's store, at every revision from `compacted` on. It is
-    /// recorded when a process starts and when it installs a snapshot. `content` covers the keys that existed at
-    /// `compacted`, and each later version up to `revision`.
+    /// A digest of a node's store, recorded when a process starts and when it installs a snapshot. `content` covers
+    /// everything that can be read: the keys that existed at revision `compacted`, and each later version up to
+    /// `revision`.
     Store {
         node: NodeNumber,
         revision: i64,
@@ -450,8 +451,8 @@ pub enum Event {
         /// harm the cluster, so the checkers do not accept it as an excuse for a failure.
         is_harmless: bool,
     },
-    /// These nodes are affected by no fault, can all talk to each other, and include a quorum. The list is empty if
-    /// there are no such nodes. This event is recorded when a fault begins or ends.
+    /// Reports which nodes are healthy, whenever a fault begins or ends. The nodes in `nodes` are affected by no fault,
+    /// can all talk to each other, and include a quorum. If there is no such group, `nodes` is empty.
     Healthy {
         nodes: Arc<[NodeNumber]>,
         /// The nodes that are affected by no fault, but may be divided from others by a partition.

@@ -8,7 +8,7 @@ pub enum Maintenance {
     Members {
         linearizable: bool,
     },
-    /// Lists the alarms of one kind, or all.
+    /// Lists the alarms of this kind, or all alarms if `kind` is `None`.
     Alarms {
         kind: Option<AlarmKind>,
     },

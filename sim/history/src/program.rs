@@ -12,8 +12,8 @@ pub enum ProgramEvent {
     Printed {
         line: Text,
     },
-    /// The program sends a request to a member. A program counts its calls from 1. A stream has one number for all its
-    /// messages.
+    /// The program sends a request to a member. `number` counts the program's calls from 1. All messages of a stream
+    /// have the same number.
     Call {
         number: u64,
         node: NodeNumber,

@@ -156,8 +156,8 @@ pub struct Txn {
     pub failure: Vec<Request>,
 }
 
-/// A condition of a transaction. `field` names a field of a key and gives an operand. The condition holds if each key
-/// in the range has the given relation to that operand.
+/// A condition of a transaction, such as `version > 3`. `field` holds both the field to compare and the operand. The
+/// condition must hold for every key in `keys`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
@@ -280,8 +280,8 @@ impl Request {
         }
     }
 
-    /// The contender that enters a lock or an election with this request. The member writes the contender's key on its
-    /// behalf.
+    /// Returns the contender if this is a `Lock` or `Campaign` request. For these requests, the member writes a key on
+    /// the contender's behalf.
     pub fn entrant(&self) -> Option<&Contender> {
         match self {
             Request::Concurrency(Concurrency::Lock { contender, .. } | Concurrency::Campaign { contender, .. }) => {

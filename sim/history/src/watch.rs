@@ -44,7 +44,7 @@ pub struct Watch {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Watched {
-    /// The watcher asks `node` for a watch, over the client's stream with this number.
+    /// The watcher asks `node` for a watch. `stream` is the number of the client's stream that carries the request.
     Asked { node: NodeNumber, stream: u64, watch: Watch },
     /// The server has created the watch at this revision.
     Created { revision: i64 },

@@ -22,8 +22,8 @@ pub enum Order {
 #[derive(Debug, Clone)]
 pub struct Stamp {
     pub line: u64,
-    /// A number that rises with each event. It is the event's line, or the previous event's position plus 1, whichever
-    /// is greater.
+    /// The event's position in the file, which is strictly increasing. It is the line number or, if that is too low
+    /// because events share a line, the previous event's position plus 1.
     pub position: u64,
     pub time: Option<Time>,
 }
@@ -57,8 +57,8 @@ impl<O> Call<O> {
         self.end.as_ref().filter(|(outcome, _)| *outcome == Outcome::Ok).map(|(_, stamp)| stamp)
     }
 
-    /// Returns the stamps that the search uses: the call's start, unless the call has failed, and its return, if it got
-    /// an answer.
+    /// Returns the stamps of the call and of its return, for the search. A failed call yields neither, and an
+    /// unanswered call yields only the first.
     pub fn stamps(&self) -> impl Iterator<Item = &Stamp> {
         let called = (self.outcome() != Some(Outcome::Failed)).then_some(&self.called);
         called.into_iter().chain(self.returned())

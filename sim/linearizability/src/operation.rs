@@ -39,7 +39,7 @@ pub trait Model {
         None
     }
 
-    /// Returns the memory that a new state takes on the heap. Large states count as several configurations of a budget.
+    /// Returns the heap size of a new state, in bytes. The search charges large states more against its budget.
     fn bytes(&self, _state: &Self::State) -> usize {
         0
     }

@@ -15,7 +15,7 @@ pub enum Time {
     Zoned(i128),
     /// A date without a time zone, in nanoseconds.
     Local(i128),
-    /// Anything else. The order of such texts is only a hint.
+    /// A time in an unknown format. Such times are compared as strings, so their order is only a hint.
     Other(String),
 }
 

@@ -33,8 +33,8 @@ pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
     open: BTreeMap<String, usize>,
-    /// Maps each call id to the clients that have used it. A client must not use an id twice. `None` means that no
-    /// client may use the id again.
+    /// Maps each call id to the clients that have used it, because a client must not use an id twice. If the set
+    /// contains `None`, no client may use the id again.
     used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
     last_position: u64,
 }
@@ -124,8 +124,8 @@ impl<O> HistoryBuilder<O> {
     }
 }
 
-/// Builds the history from the events of processes. `operation` reads the operation of an event. The return of a
-/// successful operation must name the same operation as its call.
+/// Builds a history from the events of a Jepsen or Porcupine file. The closure `operation` parses an event's operation.
+/// Fails if a successful return names a different operation than its call.
 pub fn history_of<O: PartialEq + Display>(
     events: &[Event],
     mut operation: impl FnMut(&Event) -> Result<O, ParseError>,

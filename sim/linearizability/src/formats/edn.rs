@@ -59,7 +59,7 @@ enum Token {
     OpenText,
 }
 
-/// Returns the first token of a text that does not begin with blanks, and its length in bytes.
+/// Returns the first token of `text` and the token's length in bytes. `text` must not begin with blanks.
 fn token(text: &str) -> (Token, usize) {
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
@@ -143,7 +143,7 @@ fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     }
 }
 
-/// Returns whether the first form is a map, or a vector or list that begins with one.
+/// Returns whether the text begins with an EDN map. The map may be nested in vectors or lists.
 pub fn begins_with_map(mut text: &str) -> bool {
     loop {
         text = &text[blank_len(text)..];

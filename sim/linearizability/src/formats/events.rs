@@ -28,8 +28,8 @@ const FUNCTIONS: [&str; 9] = ["read", "write", "cas", "get", "put", "append", "d
 
 const NO_TRANSACTIONS: &str = "an operation on one register, key or lock; transactions are not read, Elle checks them";
 
-/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found
-/// nothing.
+/// Field names that other programs use instead of `value` for the result of a read. If such a field were ignored, the
+/// read would seem to have found nothing.
 pub const OTHER_NAMES_OF_VALUE: [&str; 12] =
     ["result", "res", "output", "out", "response", "val", "values", "v", "data", "read", "got", "ret"];
 
@@ -223,7 +223,8 @@ fn is_damaged_event(line: &str) -> bool {
     words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))
 }
 
-/// Returns the offset of the first process in the line that is followed by a phase and a function.
+/// Returns the offset at which an event begins in a log line. An event begins with a process, a phase and a function,
+/// as in `3 :invoke :cas`.
 fn event_start(line: &str) -> Option<usize> {
     const BLANKS: [char; 2] = [' ', '\t'];
     let is_phase = |at: usize| {

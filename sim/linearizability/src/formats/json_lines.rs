@@ -63,9 +63,9 @@ pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
 
 fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     let mut history = HistoryBuilder::new(false);
-    // These two collections hold open calls whose line looks like a whole operation. `with_end` has the calls with a
-    // `return` or an `outcome` field, and `with_answer` has the gets with a `value`. Such a call is accepted only if a
-    // separate return line with these fields follows.
+    // Track the open calls whose line also has fields of a return. `with_end` holds the calls with a `return` or an
+    // `outcome`, and `with_answer` holds the gets with a `value`. Such a call is accepted only if a separate return
+    // line with these fields follows.
     let mut with_end = BTreeMap::new();
     let mut with_answer = BTreeSet::new();
     for line in text.lines() {
@@ -115,7 +115,8 @@ fn of_whole_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
         let place = |time: Option<&Value>| Place { excerpt: line, time: time.map(Time::of_json) };
         history.call(place(called), ID, &fields.name("client")?, fields.operation()?)?;
         if returned.is_some() || fields.has("outcome") {
-            // If `call` is a number and `return` a text, the text is more likely the call's result than its time.
+            // Treat `return` as a time only if it has the same type as `call`. If `call` is a number and `return` a
+            // string, the string is more likely the call's result.
             let time =
                 returned.filter(|returned| called.is_some_and(|called| called.is_string() == returned.is_string()));
             history.end(place(time), ID, |called| fields.ending(called))?;
@@ -163,7 +164,8 @@ impl<'a> Fields<'a> {
         NAMES_OF_TIME.iter().find_map(named).map(|(_, value)| Time::of_json(value))
     }
 
-    /// If the line lacks the field `meant` but has one of the fields in `others`, returns the name of that other field.
+    /// Detects a misnamed field. If the line lacks the field `meant`, returns the first name in `others` that it does
+    /// have.
     fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
         others.iter().copied().find(|other| !self.fields.contains_key(meant) && self.has(other))
     }

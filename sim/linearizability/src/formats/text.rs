@@ -10,7 +10,7 @@ use crate::excerpt::{Excerpt, ParseError, char_of_foreign};
 
 const WEB_PAGE: &str = "a history instead of a web page, such as the file history.edn, or the folder of etcd's report";
 
-/// The first bytes of file formats that are not supported, each with advice.
+/// One `(magic bytes, advice for the user)` per unsupported file format.
 const OTHERS: [(&[u8], &str); 7] = [
     (b"JEPSEN", "a text instead of Jepsen's own format, such as the file history.edn in the same folder"),
     (b"<!", WEB_PAGE),

@@ -51,12 +51,13 @@ pub fn impossible_read<'a, O>(
         events.extend(operation.returned_at.map(|at| (at, true, place)));
     }
     events.sort_unstable();
-    // For each write that has been called so far, the last position at which it can take effect. `None` stands for a
-    // position before the whole history.
+    // Maps each write that has been called so far to the last position at which it can take effect. The initial value
+    // has `None`, which sorts before every position.
     let mut latest = BTreeMap::from([(Write::Value(initial), None)]);
     let mut suffix_lengths = BTreeSet::new();
-    // `overwritten` is the latest position at which any completed write was called, so writes that returned before that
-    // position have been overwritten. `overwritten_before` keeps that value as of each operation's call.
+    // `overwritten` is the call position of the latest write that is known to be complete. Any write that returned
+    // before that position has been overwritten. `overwritten_before[i]` is the value that `overwritten` had when
+    // operation `i` was called.
     let mut overwritten = None;
     let mut overwritten_before = vec![None; operations.len()];
     for (_, is_return, place) in events {

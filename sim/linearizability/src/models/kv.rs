@@ -145,7 +145,8 @@ pub struct KvAsRead<'a> {
 #[derive(Debug, Clone)]
 pub struct KvState {
     value: Option<String>,
-    /// Whether no get or compare-and-set of the history asks for this value, or for a value that begins with it.
+    /// True if the history never observes this value: no get returns it and no compare-and-set expects it, even as a
+    /// prefix.
     is_unread: bool,
 }
 

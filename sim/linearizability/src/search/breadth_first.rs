@@ -57,12 +57,12 @@ struct Search<'a, M: Model> {
     model: &'a M,
     part: &'a Part<'a, M::Op>,
     meter: Meter,
-    /// The pending operations of the scarce classes.
+    /// The pending operations that a pass may use only once, because their class is scarce (see the module comment).
     scarce: BitSet,
     /// The operation in each slot.
     open: Vec<Option<usize>>,
-    /// The orders of all configurations, as linked lists that share common prefixes. Each element is an operation and
-    /// the index of the element before it.
+    /// Stores the order of linearized operations for all configurations, as linked lists that share their prefixes.
+    /// Each element is `(operation, index of the previous element)`.
     trail: Vec<(OpRef, Option<usize>)>,
     /// The position of the furthest return that a pass has reached.
     furthest: u64,
@@ -73,7 +73,7 @@ struct Configuration<S> {
     state: S,
     /// The slots of the open operations (called, but not yet returned) that are already linearized.
     done: Slots,
-    /// Two sets: the pending operations that are linearized, and those among them that belong to a scarce class.
+    /// `used[0]` holds all linearized pending operations. `used[1]` holds only those of scarce classes.
     used: Rc<[BitSet; 2]>,
     /// The cost of the pending operations that this configuration has used. Between two configurations that are
     /// otherwise alike, the cheaper one is kept.
@@ -95,9 +95,9 @@ struct Price {
 }
 
 impl<S> Configuration<S> {
-    /// Returns whether this configuration makes `other` redundant. The two must have the same state and must have
-    /// linearized the same open operations. A configuration with an overdraft never makes one without an overdraft
-    /// redundant, because only the latter can become a linearization.
+    /// Returns whether this configuration makes `other` redundant. The two must have the same state and the same
+    /// linearized open operations. A configuration that has overdrawn a class cannot become a linearization, so it
+    /// never replaces a configuration that still can.
     fn covers(&self, other: &Self) -> bool {
         let [mine, theirs] = [&self.used[1], &other.used[1]];
         let is_preferred = || self.overdrawn.is_none() || other.overdrawn.is_some();
@@ -138,8 +138,8 @@ impl<S: Clone + Eq + Hash> Frontier<S> {
 }
 
 impl<M: Model> Search<'_, M> {
-    /// Makes one pass through the history. If the pass reaches the end only with an overdraft, the error is the class
-    /// that must become scarce.
+    /// Makes one pass through `events`, which are `(position, is_return, operation)`. If the pass reaches the end only
+    /// by overdrawing a class, returns that class as the error, so that the next pass can limit its use.
     fn pass(&mut self, events: &[(u64, bool, usize)]) -> Result<Outcome, usize> {
         self.open.clear();
         self.trail.clear();
@@ -259,8 +259,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Adds the configuration that `op` has led to. First it linearizes all open reads whose answers are right in that
-    /// configuration.
+    /// Adds `new`, the configuration after `op`, to the frontier. Before that, linearizes all open reads whose answers
+    /// are right in the state of `new`.
     fn add(&mut self, frontier: &mut Frontier<M::State>, mut new: Configuration<M::State>, op: Option<OpRef>) {
         let trail_len = self.trail.len();
         let mut append = |op, last: &mut Option<usize>| {

@@ -103,9 +103,9 @@ impl BitSet {
 /// A compressed bit set. Its first `full_words` words are all ones, the next words are stored in `rest`, and all later
 /// words are zero.
 ///
-/// A second encoding is used if more than [`DENSE_WORDS_MAX`] words follow the full ones, and is marked by inverting
-/// the bits of `full_words`. In it, `rest` has the index and the content of each following word that is not full, and
-/// finally the number of following words.
+/// If `rest` would have more than [`DENSE_WORDS_MAX`] words, a sparse encoding is used, which is marked by inverting
+/// the bits of `full_words`. `rest` is then `[index, word, index, word, ..., length]`: it lists only the words that are
+/// not full, and ends with the length that the dense encoding would have.
 #[derive(PartialEq, Eq, Hash)]
 struct CompactSet {
     full_words: usize,

@@ -77,8 +77,8 @@ enum Cursor {
 struct DeadEnd<S> {
     /// The return event that the search could not get past. Operations that were called after it cannot help.
     until: Event,
-    /// The configurations reached from this dead end, each with the pending operations that lead to it. The first
-    /// element is the dead end itself.
+    /// The configurations reached from this dead end. Each is paired with the pending operations that were linearized
+    /// to reach it. The first element is the dead end itself.
     reached: Vec<(Current<S>, Vec<OpRef>)>,
     /// The index in `reached` of the configuration from which the next attempt starts.
     from: usize,
@@ -86,7 +86,7 @@ struct DeadEnd<S> {
     next: usize,
 }
 
-/// The furthest return that the search has reached and never got past.
+/// Records the furthest return event at which the search got stuck, for the report of a violation.
 struct Furthest<S> {
     /// The slot of the furthest return in the event list. It is 0 before the first dead end.
     event: usize,

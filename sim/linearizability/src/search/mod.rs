@@ -26,7 +26,8 @@ use crate::{
     verdict::{Verdict, Violation},
 };
 
-/// A configuration takes about as much time as this many comparisons or steps of the model.
+/// The number of steps that take about as long as trying one configuration. A step is one comparison or one call of the
+/// model.
 const STEPS_PER_CONFIGURATION: u64 = 32;
 /// A configuration takes about this much memory.
 const BYTES_PER_CONFIGURATION: u64 = 256;
@@ -149,8 +150,8 @@ fn decide<M: Model>(model: &M, part: &Part<M::Op>, budget: Budget) -> Outcome {
     search(budget)
 }
 
-/// Returns the verdicts of the depth-first search, of the breadth-first search, and of the model's check for impossible
-/// answers. The last one is undecided unless it finds a violation.
+/// Runs each method by itself, and returns three verdicts: that of the depth-first search, that of the breadth-first
+/// search, and that of the model's check for impossible answers. The third is either a violation or undecided.
 #[cfg(test)]
 pub fn verdict_of_each_method<M: Model>(model: &M, history: &[Operation<M::Op>], budget: Budget) -> [Verdict; 3] {
     [

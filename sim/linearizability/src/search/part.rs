@@ -21,7 +21,7 @@ pub struct Part<'a, O> {
     classes: Vec<Vec<usize>>,
 }
 
-/// An operation of a [`Part`], by its position in one of the lists.
+/// An index into the `returned` or the `pending` operations of a [`Part`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpRef {
     Returned(usize),
@@ -37,7 +37,7 @@ pub struct Evidence<S> {
     pub order: Option<Vec<OpRef>>,
 }
 
-/// The first few distinct states that were added, for a report.
+/// Collects model states for the report of a violation. It keeps only the first few distinct ones.
 pub struct States<S> {
     shown: Vec<S>,
     has_more: bool,

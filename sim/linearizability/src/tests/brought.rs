@@ -16,7 +16,7 @@ fn check(bytes: impl AsRef<[u8]>, expected: &str) {
     assert!(outcome.contains(expected), "{outcome}");
 }
 
-/// Returns the events of one of Jepsen's logs of etcd, as elle-cli takes them.
+/// Converts a Jepsen log of an etcd test into JSON records, in the format that elle-cli accepts.
 fn records(log: &str) -> Vec<Json> {
     let record = |line: &str| {
         let words: Vec<_> = line.split_once(" - ")?.1.split_whitespace().collect();

@@ -237,7 +237,8 @@ fn a_long_report_with_many_timeouts_is_decided() {
     }
 }
 
-/// Returns the verdict on calls that follow each other, after a read of the empty store.
+/// Checks a history in which `calls` run one after another, following a read of the empty store. Each call is an
+/// `(Input, Output)` pair.
 fn verdict_in_turn(calls: &[(Json, Json)]) -> Verdict {
     let empty = (range(0), EMPTY.execute(&range(0)).unwrap().1);
     let call = |(op, number): ((Json, Json), u64)| {

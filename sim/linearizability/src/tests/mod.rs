@@ -109,8 +109,8 @@ fn read_value(operation: &Operation<KvOp>) -> Option<&str> {
     }
 }
 
-/// Finds pairs of gets of one key, in which the second get was called after the first had returned, and sees a longer
-/// value because of an append. If the two swapped their answers, no order could explain them.
+/// Returns the indexes of pairs of gets that see a key grow: the second get is called after the first has returned, and
+/// sees an appended value. Swapping the answers of such a pair makes the history non-linearizable.
 fn changes(history: &[Operation<KvOp>]) -> Vec<(usize, usize)> {
     let mut changes = Vec::new();
     for (second, late) in history.iter().enumerate() {
@@ -370,8 +370,8 @@ fn a_violation_counts_more_than_an_exhausted_budget() {
     assert_eq!((violation.partition.as_deref(), violation.at), (Some("b"), 44));
 }
 
-/// Tries all orders of the operations that returned and of any pending ones. A linearization has only right answers,
-/// and an operation that returned before another was called comes before it.
+/// Returns whether the history is linearizable, by brute force. It tries every way to extend `order` with all
+/// operations that returned and any subset of the pending ones.
 fn brute<S, O>(
     history: &[Operation<O>],
     step: &impl Fn(&S, &O) -> Option<S>,
@@ -399,7 +399,7 @@ fn brute<S, O>(
     })
 }
 
-/// Returns the history before event `end`.
+/// Truncates the history before event `end`. Operations that have not returned by then become pending.
 fn prefix<O: Clone>(history: &[Operation<O>], end: u64) -> Vec<Operation<O>> {
     let begun = history.iter().filter(|operation| operation.called_at < end).cloned();
     let cut =
@@ -438,7 +438,7 @@ fn plans<O: Clone + fmt::Debug + 'static>(ops: impl Strategy<Value = O>) -> impl
     })
 }
 
-/// A whole store, not partitioned, for the random tests.
+/// A reference model for the random tests. Its state is the whole store, not a single partition.
 struct Store<S, O> {
     initial: S,
     step: fn(&S, &O) -> Option<S>,

@@ -112,8 +112,9 @@ fn history_of<M: Model>(
     history
 }
 
-/// Compares the verdicts from `check`, one for each search method and one for all methods together, with the result of
-/// trying all orders with the model `plain`.
+/// Compares the search with brute force on random histories. `check` returns four verdicts: one per search method, and
+/// one for all methods together. The brute-force search uses the model `plain`. Returns how often each of the four
+/// verdicts was a violation.
 fn compare_methods<M: Model<Op: Clone>>(
     plain: &M,
     draw: impl Fn(&mut Random) -> M::Op,
@@ -218,8 +219,8 @@ fn each_method_is_right_about_locks() {
     compare_methods(&Locks, draw, answer, |history| verdicts(&Locks, history));
 }
 
-/// Returns a correct history as Maelstrom's `lin-kv` makes it: ten clients, five values, and no compare-and-set that
-/// failed.
+/// Returns a correct history in the style of Maelstrom's `lin-kv` workload, in which `timeouts` calls time out. It has
+/// ten clients and five values, and no failed compare-and-set.
 fn with_timeouts(seed: u64, timeouts: u64) -> Vec<Operation<RegisterOp>> {
     let mut random = Random::new(seed);
     let calls = random.calls(200, 10, timeouts);

@@ -54,12 +54,12 @@ pub struct Access {
     calls: BTreeMap<OpId, Call>,
     /// Requests for watches that have no answer yet.
     asked: BTreeMap<WatcherId, Call>,
-    /// Watches that a member authorized by outdated roles, each with the last revision that its watcher may see.
+    /// The watches that a member authorized by outdated roles. The number is the last revision that the watcher may
+    /// see.
     outdated: BTreeMap<WatcherId, (Call, i64)>,
-    /// The key of each lock or election contender, paired with each user that has made a call for that key.
+    /// One `(contender's key, user)` for each user that has called `Lock` or `Campaign` for that key.
     entrants: BTreeSet<(Text, Text)>,
-    /// For each step of a lock or an election that a member has proposed, the key of the contender that the step is
-    /// for.
+    /// Maps each transaction that a member has proposed for a lock or an election to the contender's key.
     steps: BTreeMap<OpId, Text>,
 }
 
@@ -90,7 +90,7 @@ struct Call {
     login: Option<Login>,
     /// The sequence number and the time of the event with which the call began.
     called_at: (u64, Nanos),
-    /// The position in the member's recorded past (see [`MemberPasts`]) at which the call began.
+    /// The position in [`MemberPasts`] of the Raft status that the member had when the call began.
     since: usize,
     /// The last index that any member had applied when the call began.
     index: usize,
@@ -218,8 +218,9 @@ impl Access {
         Err(self.expected(call))
     }
 
-    /// Checks a refusal. Any refusal other than a denial reveals something about the store, so the request must have
-    /// been permitted.
+    /// Checks a refused call. If access was denied, the denial must be justified. Other errors reveal something about
+    /// the store, so the caller must have had permission. The exceptions are alarms and invalid requests, which are
+    /// detected before permissions are checked.
     fn check_refusal(&self, call: &Call, refusal: Refusal) -> Result<(), Expected> {
         let request = &call.request;
         let has_reason = if refusal.is_denial() {
@@ -292,9 +293,9 @@ impl Access {
         Ok(NOTHING)
     }
 
-    /// Returns the last revision that a watch may see if it was authorized by outdated roles. `index` is the log index
-    /// at which the watch was permitted. If the user lost the permission between that index and the member's start, the
-    /// result is the last revision before the loss. Otherwise it is `None`.
+    /// Returns the last revision that a watch may see, given that it was authorized by the roles at log index `index`.
+    /// There is a limit only if the user lost the permission between that index and the member's start. The limit is
+    /// then the store's revision at the time of the loss.
     fn last_visible(&self, call: &Call, index: usize) -> Option<i64> {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);
@@ -308,8 +309,8 @@ impl Access {
         moments.any(|(_, state)| !state.users.is_enabled)
     }
 
-    /// Returns the model states in which the member may have checked the call's permissions, each with its log index.
-    /// The member's latest state comes first.
+    /// Yields `(log index, model state)` for each state in which the member may have checked the call's permissions,
+    /// starting with the member's latest state. Indexes below `index_min` are skipped.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
         // The keys of a lease come from the leader, which may be ahead of this member.
@@ -361,7 +362,7 @@ impl Access {
         }
     }
 
-    /// Describes what the model decides in the member's latest state.
+    /// Builds the "expected" text of a violation: whether the model permits the call in the member's latest state.
     fn expected(&self, call: &Call) -> Expected {
         let latest = self.moments(call, 0).next();
         let Some(((index, state), caller)) =

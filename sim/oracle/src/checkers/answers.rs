@@ -47,7 +47,7 @@ pub struct Answers {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The position in the member's recorded past (see [`MemberPasts`]) at which the call began.
+    /// The position in [`MemberPasts`] of the Raft status that the member had when the call began.
     since: usize,
     /// The answer must reflect all entries up to this index.
     index_min: u64,

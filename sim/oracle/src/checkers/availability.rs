@@ -69,17 +69,17 @@ pub struct Availability {
     has_pre_votes: bool,
     /// Whether the leader was asked to transfer its leadership, or is stepping down because its disk stalls.
     may_step_down: bool,
-    /// The leader's commit indexes with their times, oldest first. The queue covers the last [`CAUGHT_UP`] election
-    /// timeouts, plus one older entry.
+    /// One `(time, commit index)` per commit of the leader, oldest first. The queue covers the last [`CAUGHT_UP`]
+    /// election timeouts, plus one older element.
     committed: VecDeque<(Nanos, u64)>,
     checked_at: Nanos,
     /// The index of the next entry that the leader is required to commit, and a time at which that entry was already in
     /// the leader's log.
     awaited: (u64, Nanos),
-    /// The member and the time of each open write.
+    /// Maps each open write to the node that it was sent to and the time of its call.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
-    /// For each client and node, the time of the client's first write result from that node since the node became
-    /// healthy.
+    /// Maps `(client, node)` to the time at which the client first got the result of a write from that node. Only
+    /// results since the node became healthy count.
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
     /// The last time at which a write succeeded.
     served_at: Nanos,

@@ -23,7 +23,7 @@ use crate::{
 
 pub struct Copies {
     replay: LogReplay,
-    /// The term of each applied entry and the model's state after it, starting with index 0.
+    /// Element `i` holds the term of log entry `i` and the model's state after that entry.
     entries: Vec<(u64, State)>,
     /// The indexes of applied conf changes.
     conf_changes: Vec<u64>,

@@ -156,9 +156,10 @@ impl Durability {
         Ok(CHECKED)
     }
 
-    /// Handles a member's new commit index. For a leader, this checks that a quorum has the entry on disk. A follower
-    /// only repeats what a leader decided. A member that steps down at this very moment may have committed in either
-    /// role, so its commit is recorded if it would be valid for a leader, and is ignored otherwise.
+    /// Handles a member's new commit index. If the member leads, or is the first to commit this entry, a quorum must
+    /// have the entry on disk. Otherwise it only repeats what a leader decided. A member that steps down at this very
+    /// moment may have committed in either role. Its commit is recorded if it would be valid for a leader, and is
+    /// ignored otherwise.
     fn committed(&mut self, at: Nanos, node: NodeNumber, index: u64) -> Finding {
         let member = &mut self.members[node];
         let before = std::mem::replace(&mut member.commit, index).min(index);

@@ -33,7 +33,7 @@ struct Member {
     /// The last hard state that the member handed to its disk.
     written: HardState,
     durable: HardState,
-    /// The batches with a new hard state that are not durable yet, by batch number.
+    /// One `(batch number, hard state)` for each batch that changes the hard state and is not durable yet.
     pending: VecDeque<(u64, HardState)>,
 }
 

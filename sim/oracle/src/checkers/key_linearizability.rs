@@ -46,7 +46,7 @@ pub struct KeyLinearizability {
     calls: BTreeMap<OpId, Call>,
     /// Writes with an unknown outcome that no node has applied.
     lost_writes: BTreeMap<OpId, Call>,
-    /// The call behind each request that no node has applied yet, keyed by the request's id in the log.
+    /// Maps a request id in the log to the call that it was proposed for, until a node applies the request.
     requests: BTreeMap<u64, OpId>,
     /// The keys that clients wanted to attach to each lease.
     leases: BTreeMap<i64, BTreeSet<Text>>,
@@ -125,8 +125,8 @@ impl Checker for KeyLinearizability {
     }
 }
 
-/// Starts a history in `keys` for each key that the request puts, or reads as a single key. A key that no request puts
-/// can never exist.
+/// Adds an empty history to `keys` for each new key that the request puts or reads individually, and records in
+/// `leases` which lease a put names. Ranges add nothing, because a key can exist only if some request puts it.
 fn add_keys(
     request: &Request,
     keys: &mut BTreeMap<Text, Vec<Operation<KeyOp>>>,
@@ -201,8 +201,8 @@ impl KeyLinearizability {
 fn check_key(key: &str, history: &[Operation<KeyOp>]) -> Finding {
     let key = describe::key(key);
     let budget = Budget(CONFIGURATIONS_MIN + CONFIGURATIONS_PER_CALL * history.len() as u64);
-    // Dozens of concurrent writes have too many orders. The log order is tried first, because it is nearly always
-    // right.
+    // With dozens of concurrent writes, there are too many orders to search. Try the order of the log first, because it
+    // is nearly always right.
     let verdict = match check_history(&KeyModel, &in_log_order(history), budget) {
         detcd_linearizability::Verdict::Linearizable => detcd_linearizability::Verdict::Linearizable,
         _ => check_history(&KeyModel, history, budget),

@@ -46,18 +46,18 @@ pub struct Leases {
     applied: PerNode<u64>,
     /// The time at which each node last became leader.
     elected_at: PerNode<Nanos>,
-    /// Open `TimeToLive` calls, each with its lease and the lease's last renewal before the call.
+    /// Maps each open `TimeToLive` call to `(lease id, last renewal before the call)`.
     questions: BTreeMap<OpId, (i64, Stamp)>,
-    /// All open `TimeToLive` calls, even for leases without a known renewal. Each call is stored with its lease, and
-    /// with the highest remaining TTL, in seconds, that a leader has reported for the lease since the call began.
+    /// Maps each open `TimeToLive` call to `(lease id, TTL)`. The TTL is the highest remaining time, in seconds, that a
+    /// leader has reported for the lease since the call began. Unlike `questions`, this includes leases without a known
+    /// renewal.
     told: BTreeMap<OpId, (i64, Option<i64>)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
     leases: BTreeMap<i64, State>,
-    /// For each revoke request in the log, by its id: the lease, and whether the leader revokes it because it has
-    /// expired.
+    /// Maps the id of each revoke request in the log to `(lease id, whether the lease expired)`.
     revocations: BTreeMap<u64, (i64, bool)>,
-    /// Clients' revoke calls that no member has proposed yet.
+    /// The lease id of each revoke call that a client has sent and no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
     /// The last time at which the CORRUPT alarm was seen.
     alarmed_at: Nanos,
@@ -259,7 +259,7 @@ impl Checker for Leases {
         self.last = now.at;
         self.check_not_overdue(stamped)?;
         self.observe_cluster(stamped);
-        // `strict_serializability` reports what is wrong with the log.
+        // Errors of the replay are ignored here, because `strict_serializability` reports them.
         let write = self.replay.observe(stamped).ok().flatten().and_then(|entry| entry.write);
         match &stamped.event {
             Event::Call { op, request: Request::TimeToLive(TimeToLive { lease, .. }), .. } => {

@@ -99,8 +99,8 @@ impl LogMatching {
         Ok(CHECKED)
     }
 
-    /// Forgets the entries of each term after `term` in which only this node has appended entries. The node has
-    /// restarted and knows only terms up to `term`, so it may use the later ones again.
+    /// Handles a node that has restarted in `term`. The node has forgotten any later terms and may use them again, so
+    /// their entries are dropped. A term's entries are kept if another node has also appended entries of that term.
     fn forget_terms_after(&mut self, node: NodeNumber, term: u64) {
         for (term, _) in self.writers.extract_if(term + 1.., |_, writer| *writer == Some(node)) {
             self.known.forget_term(term);
@@ -186,14 +186,16 @@ impl LogMatching {
 /// The first entry that was seen for each index and term.
 #[derive(Default)]
 struct KnownEntries {
-    /// One entry for each index, because an index rarely has entries of several terms. Index 1 is at position 0.
+    /// The first entry that was seen at each index, with index 1 at position 0. This covers most entries, because an
+    /// index rarely has entries of several terms.
     first: Vec<Option<EntryDigest>>,
     /// Any further entries for an index, by index and term.
     others: BTreeMap<(u64, u64), EntryDigest>,
 }
 
 impl KnownEntries {
-    /// The known entry of this index and term. If there is none, `entry` is stored as the known one.
+    /// Returns the known entry that has this index and the term of `entry`. If there is none, stores and returns
+    /// `entry`.
     fn entry(&mut self, index: u64, entry: EntryDigest) -> &mut EntryDigest {
         let position = index as usize - 1;
         if self.first.len() <= position {

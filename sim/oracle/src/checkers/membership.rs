@@ -48,13 +48,13 @@ struct PendingRequest {
     target_led: bool,
 }
 
-/// The outcomes of the operators' requests, keyed by request number. The log index is not known for a request that a
-/// member has forwarded to the leader.
+/// Tracks what became of the operators' requests, which are identified by their numbers. The log index is not known for
+/// a request that a member has forwarded to the leader.
 #[derive(Default)]
 struct Outcomes {
-    /// The number of each proposed request, by its id in the log.
+    /// Maps a request id in the log to the number of the operator's request.
     proposed: BTreeMap<u64, u64>,
-    /// The number of each request, by the index of its log entry.
+    /// Maps a log index to the number of the operator's request in that entry.
     entries: BTreeMap<u64, u64>,
     /// The log index of each request that took effect.
     applied: BTreeMap<u64, u64>,
@@ -69,7 +69,7 @@ struct Member {
     is_leader: bool,
 }
 
-/// The members' ids.
+/// A cluster membership: the ids of the voters and of the learners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Config {
     voters: BTreeSet<u64>,

@@ -34,7 +34,7 @@ pub struct OwnWrites {
     config: CheckerConfig,
     replay: LogReplay,
     clocks: Clocks,
-    /// Each revision, with the time at which the first member applied it.
+    /// One `(time, revision)` per revision. The time is when the first member applied it.
     revisions: Vec<(Nanos, i64)>,
     /// `Lock` and `Campaign` calls that have not succeeded. A member may still work on such a call after its client has
     /// given up.
@@ -136,7 +136,7 @@ impl OwnWrites {
         Ok(CHECKED)
     }
 
-    /// The last revision whose time satisfies `is_old`, or 0 if there is none.
+    /// Returns the last revision that was applied at a time for which `is_old` is true, or 0 if there is none.
     fn last_revision(&self, is_old: impl Fn(Nanos) -> bool) -> i64 {
         self.revisions.iter().rfind(|(at, _)| is_old(*at)).map_or(0, |(_, revision)| *revision)
     }

@@ -40,7 +40,7 @@ struct Member {
     view: OwnView,
     /// The index of the last entry on the member's disk.
     durable: u64,
-    /// The batches that are being written, each as its number and the index of its last entry.
+    /// One `(batch number, index of its last entry)` for each batch that is being written.
     writing: VecDeque<(u64, u64)>,
     /// The peers that met this member during its last run. They can therefore detect that the member's data directory
     /// is not the one from that run.

@@ -39,8 +39,8 @@ pub struct Quorums {
     /// The moment at which each member last vouched for another one, keyed by the sender and the receiver. A member
     /// vouches for its leader by answering a heartbeat or by asking for a read index.
     vouched: BTreeMap<[MemberId; 2], Moment>,
-    /// The leader's `confirmed` value at the time when it last sent a read index to a member, keyed by the leader and
-    /// that member. `confirmed` is the latest time T such that a quorum has vouched for the leader at T or later.
+    /// Maps `[leader, member]` to the leader's `confirmed` value when it last sent that member a read index.
+    /// `confirmed` is the latest time T such that a quorum has vouched for the leader at T or later.
     passed_on: BTreeMap<[MemberId; 2], Moment>,
     reads: BTreeMap<OpId, Read>,
     /// The highest index that any member has committed.
@@ -66,10 +66,10 @@ struct Member {
     /// received during its term as leader.
     heard: BTreeMap<MemberId, Moment>,
     confirmed: Moment,
-    /// The revisions and hashes that peers have sent to this member since its start.
+    /// One `(peer, (revision, hash))` for each hash that this member has received since it started.
     hashes: Vec<(MemberId, (i64, u32))>,
-    /// The sequence number of the event until which the node's process ran a separate cluster. The messages of that
-    /// cluster are not recorded.
+    /// The node ran a separate cluster until the event with this sequence number (`u64::MAX` while it still does).
+    /// Reads that began earlier are not checked, because that cluster's messages are not recorded.
     apart_until: u64,
 }
 
@@ -201,8 +201,8 @@ impl Quorums {
         Violation::new(subject, expected, member.show_confirmed()).about_lease(lease).between(vec![now.event]).report()
     }
 
-    /// Checks the quorum for an entry that no other member has committed before. `durability` checks the leader's own
-    /// disk.
+    /// Checks that a quorum has acknowledged an entry that this leader is the first to commit. The leader itself always
+    /// counts, because `durability` checks its disk.
     fn check_commit(&mut self, node: NodeNumber, index: u64) -> Finding {
         self.committed = index;
         let Member { id, view, .. } = &self.members[node];

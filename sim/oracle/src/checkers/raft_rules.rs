@@ -52,12 +52,12 @@ pub struct RaftRules {
     lacks_pre_votes: bool,
     clocks: Clocks,
     members: PerMember<Member>,
-    /// The members that granted a pre-vote, by the candidate and its term.
+    /// Maps `(candidate, term)` to the members that granted a pre-vote.
     pre_votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The members that granted a vote, by the candidate and its term.
+    /// Maps `(candidate, term)` to the members that granted a vote.
     votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The targets of leader transfers, each with the term in which it stands for election. Such a member needs no
-    /// pre-votes, and gets votes even from members that hear from the leader.
+    /// One `(target, term of its election)` per leader transfer. The target needs no pre-votes, and gets votes even
+    /// from members that hear from the leader.
     successors: BTreeSet<(u64, u64)>,
     /// Index and term of each conf change that any member has appended.
     conf_changes: BTreeSet<(u64, u64)>,
@@ -84,9 +84,9 @@ struct Member {
     /// Whether the member has received a message with a higher term, and so may have left its own term. The member
     /// reports a new term only after it has handled all messages that arrived at the same time.
     may_have_left_term: bool,
-    /// Whether the member must reject a vote request, keyed by candidate and term. It must reject a request if it was
-    /// in contact with a leader each time the request arrived. This is stored because the answer waits for the disk,
-    /// and may be sent much later.
+    /// Maps `(candidate, term)` to whether the member must reject that vote request. It must if it was in contact with
+    /// a leader each time the request arrived. This is decided on arrival, because the answer waits for the disk and
+    /// may be sent much later.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
     /// The content that the member's disk will have once all written batches are durable.
@@ -239,8 +239,8 @@ impl RaftRules {
         let member = &mut self.members[node];
         member.leads_in = (role == Role::Leader).then_some(term);
         member.heard_at = None;
-        // A heartbeat from this very instant does not count. A member reports its new role only after all messages of
-        // the same instant, including those that arrived after the tick that changed the role.
+        // Ignore a heartbeat that arrived at this very instant, because it may have come after the tick that changed
+        // the role. A member reports its new role only once it has handled all messages of the instant.
         let heartbeat_at = member.heartbeat_at.take().filter(|heartbeat_at| *heartbeat_at < at);
         match role {
             Role::PreCandidate if self.is_recent(node, heartbeat_at, at) => {
@@ -378,8 +378,8 @@ impl RaftRules {
         }
     }
 
-    /// Checks the acknowledgement of the conf change at this index. If the change removed the member itself, the caller
-    /// may now erase the member's disk.
+    /// If the member acknowledges its own removal, checks that another member has durably stored the commit of that
+    /// conf change. This matters because the caller may now erase the removed member's disk.
     fn check_own_removal(&self, node: NodeNumber, index: u64) -> Finding {
         let is_removed = self.members[node].removed.contains(&MemberId(self.members.id(node)));
         if !is_removed {

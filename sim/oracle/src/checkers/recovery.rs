@@ -41,7 +41,7 @@ pub struct Recovery {
     /// after the faults was acknowledged.
     target: Option<u64>,
     is_caught_up: bool,
-    /// The most recent log indexes, each with the time at which the first member applied it.
+    /// One `(time, index)` per recent log entry. The time is when the first member applied it.
     first_applied: VecDeque<(Nanos, u64)>,
     is_over: bool,
 }

@@ -22,7 +22,7 @@ use crate::describe;
 
 #[derive(Default)]
 pub struct Revisions {
-    /// Each open call, with the newest revision that was known when it began.
+    /// Maps each open call to its request and to the newest revision that was known when the call began.
     calls: BTreeMap<OpId, (Request, i64)>,
     newest: i64,
     /// The value of each key at each revision. `None` for a deletion.
@@ -55,9 +55,9 @@ impl Change {
     }
 }
 
-/// Collects in `last` the keys that an answer reports as changed, each with whether its last change is a deletion. Only
-/// the last change counts, because a compaction may remove the earlier changes of the same transaction. Returns whether
-/// the request changed anything, even if the answer does not say which key.
+/// Records in `last` which keys a request has changed, according to its answer. A key maps to true if its last change
+/// is a deletion. Only the last change counts, because a compaction may remove the earlier changes of the same
+/// transaction. Returns whether the request changed anything, even if the answer does not say which key.
 fn changes_of(request: &Request, body: &Body, last: &mut BTreeMap<Text, bool>) -> bool {
     match (request, body) {
         (Request::Put(put), _) => last.extend([(put.key.clone(), false)]),
@@ -181,8 +181,8 @@ impl Revisions {
                         is_deletion: event.deleted,
                     });
                 }
-                // A transaction may delete a key and put it again, so only its last event counts. A filter may hide
-                // that event.
+                // A transaction may delete a key and put it again, so only the key's last event in a revision shows its
+                // value. Watches with a filter are skipped, because they may lack that event.
                 if seen.watch.no_puts || seen.watch.no_deletes {
                     return Ok(NOTHING);
                 }

@@ -39,7 +39,7 @@ pub struct StrictSerializability {
     /// Calls that may still return or take effect, and writes that must not take effect any more.
     calls: BTreeMap<OpId, Call>,
     newest: NewestAnswer,
-    /// The acknowledged write that created each revision, and the event with which it returned.
+    /// Maps a revision to the acknowledged write that created it, and to the sequence number of that write's return.
     writes: BTreeMap<i64, (OpId, u64)>,
     /// The highest revision of any compaction whose call has returned.
     compacted: i64,
@@ -61,7 +61,7 @@ struct Call {
     compacted_before: i64,
     /// For a write, its place in the log and its result, once it has been applied.
     applied: Option<Applied>,
-    /// For a write, the reason why it must not take effect.
+    /// The error of a write that has definitely failed, and so must not take effect.
     failed: Option<String>,
 }
 

@@ -42,7 +42,7 @@ pub struct Watch {
     delivery_ns: u64,
     has_short_queues: bool,
     replay: LogReplay,
-    /// The current stream of each client, as the stream's number and the time at which it was opened.
+    /// Maps each client to the number of its current stream and the time at which it opened that stream.
     streams: BTreeMap<u64, (u64, Nanos)>,
     /// The current watch of each watcher.
     watches: Vec<(WatcherId, OpenWatch)>,
@@ -79,8 +79,8 @@ struct Member {
     has_known_leader: bool,
     /// The time at which the member began to serve, if it was new.
     caught_up_at: Nanos,
-    /// The revisions that the member has applied within the last [`DELIVERY`] period, each with its time, plus the
-    /// newest revision before that period.
+    /// One `(time, revision)` for each revision that the member has applied within the last [`DELIVERY`] period, plus
+    /// the newest one before that period.
     applied: VecDeque<(Nanos, i64)>,
 }
 

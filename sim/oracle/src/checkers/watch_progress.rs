@@ -27,9 +27,9 @@ pub struct WatchProgress {
     clocks: Clocks,
     /// For each revision, the time at which the first member applied it.
     applied: BTreeMap<i64, Nanos>,
-    /// The number of progress requests on each stream, by its client and its number.
+    /// Maps `(client, stream number)` to the count of progress requests sent.
     requests: BTreeMap<(u64, u64), u64>,
-    /// The number of progress responses that each watcher has received, by the number of the stream.
+    /// Maps `(watcher, stream number)` to the count of progress responses received.
     answers: BTreeMap<(WatcherId, u64), u64>,
     watches: BTreeMap<WatcherId, Watch>,
 }

@@ -291,7 +291,8 @@ pub fn watched(event: &WatchedEvent) -> String {
     what + &previous.as_ref().map_or(String::new(), |previous| format!(", before it {}", key_value(previous)))
 }
 
-/// Formats two different answers to one request. Keys that both ranges have in common are left out.
+/// Formats the expected and the actual answer to a request. If they are ranges that differ only in some keys, the other
+/// keys are left out.
 pub fn difference(expected: &Body, got: &Body) -> (String, String) {
     let (Body::Range { kvs: a, count, more }, Body::Range { kvs: b, .. }) = (expected, got) else {
         return (body(expected), body(got));

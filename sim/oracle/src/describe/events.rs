@@ -316,7 +316,7 @@ pub fn id_of_fault(fault: &str) -> &str {
     parts_of_fault(fault).map_or_else(|| fault.split(' ').next().unwrap_or(fault), |(id, _)| id)
 }
 
-/// The nodes or programs in the description of a fault, such as `f1/1 kill on n2 n3 (torn = true)`.
+/// Returns the nodes or programs that a fault targets, such as `n2` and `n3` for `f1/1 kill on n2 n3 (torn = true)`.
 pub fn targets_of_fault(fault: &str) -> impl Iterator<Item = &str> {
     let targets = parts_of_fault(fault).map(|(_, targets)| targets);
     // A fault that a test injects has a single machine as its target. The test may give that machine any name, so
@@ -337,7 +337,7 @@ fn message(term: u64, index: u64, commit: u64, rejects: bool) -> String {
     if parts.is_empty() { String::new() } else { format!(": {}", parts.join(", ")) }
 }
 
-/// Describes the log entries after `before` up to `last`, whose term is `term`.
+/// Describes the log entries from `before + 1` to `last`. `term` is the term of the last entry.
 pub fn entries(before: u64, last: u64, term: u64) -> String {
     if before == last {
         format!("no entries after {last}")
@@ -350,7 +350,7 @@ fn vote(vote: MemberId) -> String {
     if vote.0 == 0 { "no vote".into() } else { format!("vote for {:x}", vote.0) }
 }
 
-/// The client's or the operator's call that a trace id stands for: `c4#6` or `change 2`.
+/// Formats a trace id, such as `c4#6` for a client's call or `change 2` for an operator's call.
 pub fn trace(TraceId(trace): TraceId) -> String {
     match trace & CHANGE_TRACE {
         0 => OpId(trace).to_string(),

@@ -52,7 +52,7 @@ impl Names {
         }
     }
 
-    /// The id of each member that has a name.
+    /// Returns a comma-separated list with one `NAME is ID` per member.
     pub fn legend(&self) -> String {
         self.legend.join(", ")
     }

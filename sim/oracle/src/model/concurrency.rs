@@ -9,7 +9,7 @@ use detcd_history::{
 
 use super::{Model, Refusal, Store};
 
-/// The keys of all contenders.
+/// Returns the range that holds the keys of all contenders for the lock or election `name`.
 pub fn keys(name: &str) -> Keys {
     Keys { start: format!("{name}/").into(), end: Some(format!("{name}0").into()) }
 }
@@ -19,7 +19,7 @@ pub fn first(store: &Store, name: &str, revision: i64) -> Option<KeyValue> {
     store.live(&keys(name), revision).min_by_key(|kv| kv.created).cloned()
 }
 
-/// Creates the contender's key, or reads it if it exists.
+/// Builds the transaction that creates the contender's key, or reads the key if it already exists.
 pub fn enter(contender: &Contender, value: &Text) -> Request {
     let get = Request::Range(Range::new(Keys::one(contender.key())));
     Request::Txn(Txn { failure: vec![get], ..if_created(contender, 0, put(contender, value)) })
@@ -35,7 +35,7 @@ pub fn leave(contender: &Contender, created: i64) -> Request {
     Request::Txn(if_created(contender, created, delete(contender)))
 }
 
-/// The write that a single-step request makes.
+/// Translates an `Unlock`, `Resign` or `Proclaim` request into the single write that implements it.
 pub(super) fn write(request: &Concurrency) -> Request {
     match request {
         Concurrency::Unlock { contender } => delete(contender),

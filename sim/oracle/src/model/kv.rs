@@ -18,7 +18,8 @@ pub fn read(store: &Store, request: &Request, state: &State) -> Result<Body, Ref
     Ok(look_up(store, request, state.revision))
 }
 
-/// As in etcd's `checkTxn`, every operation is checked against the store as it was before the request.
+/// Checks that the revisions, keys and leases that a request needs exist. As in etcd's `checkTxn`, every operation is
+/// checked against the store as it was before the request.
 fn check(store: &Store, request: &Request, state: &State) -> Result<(), Refusal> {
     let is_txn = matches!(request, Request::Txn(_));
     let lacks_lease = |put: &Put| put.lease != 0 && !state.leases.contains_key(&put.lease);
@@ -52,7 +53,7 @@ fn check(store: &Store, request: &Request, state: &State) -> Result<(), Refusal>
     Ok(())
 }
 
-/// The operations that a request executes, with those of nested transactions.
+/// Returns a flat list of the operations that a request executes at `revision`, including those in nested transactions.
 fn operations<'a>(store: &Store, request: &'a Request, revision: i64) -> Vec<&'a Request> {
     let Request::Txn(txn) = request else { return vec![request] };
     branch(store, txn, revision).1.iter().flat_map(|operation| operations(store, operation, revision)).collect()

@@ -76,7 +76,7 @@ fn page(page: Page, state: &State, member: &Member) -> Body {
     }
 }
 
-/// The answers that name an alarm as the reason why the member is not healthy.
+/// Returns one possible "unhealthy" response for each active alarm that makes this health page fail.
 pub fn alarm_pages(page: Page, state: &State) -> Vec<Body> {
     let counts = |alarm: &&Alarm| page == Page::Health || page == Page::OwnHealth && alarm.kind != AlarmKind::NoSpace;
     let text = |alarm: &Alarm| format!(r#"{{"health":"false","reason":"ALARM {}"}}"#, alarm.kind.name());

@@ -88,7 +88,7 @@ pub fn is_refusal(error: &str) -> bool {
 }
 
 impl Refusal {
-    /// The refusal whose message is in this error.
+    /// Finds the refusal whose message is contained in `error`.
     pub fn of(error: &str) -> Option<Refusal> {
         ERRORS.iter().find(|(.., message)| error.contains(message)).map(|(refusal, ..)| *refusal)
     }
@@ -103,7 +103,8 @@ impl Refusal {
         matches!(self, Refusal::NoUser | Refusal::InvalidToken | Refusal::OldRevision)
     }
 
-    /// The full error text, as it appears in a history. The Lock and Election services lose the gRPC code.
+    /// Returns the full error text, as it appears in a history. The Lock and Election services replace the gRPC code
+    /// with `Unknown`.
     pub fn error(self, request: &Request) -> String {
         let (_, code, message) = self.row();
         format!("{}: {message}", if matches!(request, Request::Concurrency(_)) { "Unknown" } else { code })

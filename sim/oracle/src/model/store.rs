@@ -15,10 +15,10 @@ pub struct Store {
     /// All versions of all keys, in the order in which they were written. For a deletion, only the key and `modified`
     /// are set.
     versions: Vec<KeyValue>,
-    /// For each key, the revision of each of its versions and the version's position in `versions`.
+    /// For each key, one `(revision, index into versions)` per version of the key.
     keys: BTreeMap<Text, Vec<(i64, usize)>>,
-    /// One element for each revision from the second on. It has the position in `versions` at which the revision's
-    /// versions end, and the digest of all versions up to that position.
+    /// One `(end, digest)` per revision, starting with revision 2. `versions[..end]` holds all versions up to and
+    /// including that revision, and `digest` is their hash.
     ends: Vec<(usize, Content)>,
     /// Maps the revision of each compaction to the revision of the previous one.
     pub(super) compactions: BTreeMap<i64, i64>,
@@ -108,7 +108,7 @@ impl Store {
     /// such version, or if it is a deletion.
     fn at(&self, places: &[(i64, usize)], revision: i64) -> Option<&KeyValue> {
         let is_visible = |(modified, _): &(i64, usize)| *modified <= revision;
-        // Most reads ask for the current revision.
+        // Most reads ask for the current revision, so try the last version before searching.
         let count = if is_visible(places.last()?) { places.len() } else { places.partition_point(is_visible) };
         Some(&self.versions[places[..count].last()?.1]).filter(|kv| !kv.is_deletion())
     }

@@ -88,7 +88,7 @@ fn a_transaction_compares_before_it_writes_and_reads_what_it_wrote() {
     let mut deleted_before = vec![delete(keys("a", Some(NO_END)), false), keep("a")];
     let refused = Request::Txn(Txn { success: deleted_before.clone(), ..Txn::default() });
     assert_eq!(model.apply(&refused), Err(Refusal::KeyNotFound));
-    // Every operation is checked against the store as it was before, and only then is the first one executed.
+    // All operations are checked against the unchanged store before any of them is executed.
     deleted_before.push(Request::Range(Range { revision: 99, ..Range::new(keys("a", None)) }));
     let refused = Request::Txn(Txn { success: deleted_before, ..Txn::default() });
     assert_eq!(model.apply(&refused), Err(Refusal::FutureRevision));

@@ -23,9 +23,9 @@ impl Model {
         if right.len() == got.len() && right.iter().zip(got).all(is_right) { Ok(()) } else { Err(right) }
     }
 
-    /// The changes of `revision` that the watch asks for, each with whether the watch may miss it. A watch may miss a
-    /// change if the same revision changes the key again and a compaction was made at this revision. The compaction
-    /// removes the overwritten version, although a watch may still begin at that revision.
+    /// Yields `(change, may_be_missed)` for each change of `revision` that matches the watch. A watch may miss a change
+    /// if the same revision changes the key again and the store was compacted at this revision. The compaction removes
+    /// the overwritten version, although a watch may still begin at that revision.
     fn watched<'a>(&'a self, watch: &Watch, revision: i64) -> impl Iterator<Item = (&'a KeyValue, bool)> {
         let changes = self.store.changes(revision);
         let is_filtered = |kv: &KeyValue| if kv.is_deletion() { watch.no_deletes } else { watch.no_puts };

@@ -118,7 +118,7 @@ struct Output {
     error: String,
     /// If this is not empty, the client got an answer, and that answer is this error.
     client_error: String,
-    /// etcd's validation sets this in place of an answer that it has guessed.
+    /// Set by etcd's validation if it has guessed the outcome. The record then lacks the client's real answer.
     #[serde(alias = "PartialResponse")]
     persisted: bool,
 }

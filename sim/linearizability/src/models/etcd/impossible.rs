@@ -36,8 +36,8 @@ struct Known {
     made: BTreeSet<i64>,
     /// The puts that were called.
     puts: BTreeSet<Change>,
-    /// The known changes of each key, by their revision. Each has the new value, and the last revision at which the key
-    /// is known to have still had that value.
+    /// For each key, maps the revision of each known change to `(new value, until)`. The key is known to have kept that
+    /// value up to revision `until`.
     changes: BTreeMap<Key, BTreeMap<i64, (Option<Value>, i64)>>,
 }
 
@@ -51,7 +51,8 @@ impl Known {
             return Err("a revision that no other write has made".to_owned());
         }
         self.revision = self.revision.max(revision);
-        // A transaction may read a key before it changes it.
+        // A transaction may read a key and then change it, so a value that was read is only known to last until the
+        // revision before the operation.
         for found in op.found().filter(|found| found.value.is_some() && !op.reads_the_past()) {
             let put = (found.key.clone(), found.value.clone());
             if !self.puts.contains(&put) {

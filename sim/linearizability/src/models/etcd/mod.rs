@@ -24,9 +24,9 @@ use crate::operation::{Effect, Impossible, Model, Operation};
 pub struct Etcd {
     writers: Writers,
     has_versions: bool,
-    /// The lowest revision at which a compaction without an answer must have happened. It is derived from the "already
-    /// compacted" errors that no earlier successful compaction explains. The search tries a compaction without an
-    /// answer only at this revision or above.
+    /// The lowest compaction revision that would explain an "already compacted" error, among the errors that no earlier
+    /// successful compaction explains. The search tries an unanswered compaction only if its revision is at least this
+    /// high, and never if this is `None`.
     unexplained_compaction: Option<i64>,
 }
 
@@ -57,7 +57,7 @@ impl Etcd {
                 Request::Compact(revision) if operation.op.reply.as_ref() == Some(&reply) => {
                     Some((revision, operation))
                 }
-                // A read is refused only after a compaction at a later revision.
+                // A read at revision N fails as compacted only after a compaction at N + 1 or later.
                 Request::Range { revision, .. } if operation.op.reply.as_ref() == Some(&reply) => {
                     Some((revision.saturating_add(1), operation))
                 }

@@ -114,8 +114,8 @@ impl EtcdOp {
         }
     }
 
-    /// Returns the store's revision just before this operation, judging by its answer. That is the latest revision at
-    /// which it can have begun to execute.
+    /// Returns the store's revision just before this operation. This is the revision in its answer, minus 1 if the
+    /// operation changed a key.
     pub fn revision_before(&self) -> Option<i64> {
         Some(self.revision()? - i64::from(self.changes().next().is_some()))
     }
@@ -145,7 +145,7 @@ impl EtcdOp {
         results.iter().flat_map(|found| &found.keys)
     }
 
-    /// Returns whether this is a read at an earlier revision than the store's revision in its answer.
+    /// Returns whether this is a read at a past revision, that is, below the current revision that its answer reports.
     pub fn reads_the_past(&self) -> bool {
         let asked = if let Request::Range { revision, .. } = self.request { revision } else { 0 };
         self.revision().is_some_and(|present| (1..present).contains(&asked))

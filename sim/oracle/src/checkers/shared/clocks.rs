@@ -6,8 +6,8 @@ const MILLION: i128 = 1_000_000;
 pub const RESOLUTION_NS: u64 = 1_000_000;
 
 pub struct Clocks {
-    /// The start of each period, with each machine's drift during it, in microseconds per second. Node 1 is at
-    /// position 0.
+    /// One `(start time, drifts)` for each period in which the drifts stay the same. The drifts are in microseconds per
+    /// second, one per machine, with node 1 at position 0.
     periods: Vec<(Nanos, Vec<i64>)>,
 }
 
@@ -32,8 +32,8 @@ impl Clocks {
         self.count(from, to, |drifts| drifts.get(node.0 - 1).copied())
     }
 
-    /// Returns the longest duration that members can measure between two times, in nanoseconds. They measure that
-    /// duration if the leader always has the fastest clock.
+    /// Returns an upper bound on the time that members measure between `from` and `to`, in nanoseconds. The bound
+    /// assumes that at each moment the member with the fastest clock is the leader.
     pub fn longest(&self, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.iter().copied().max())
     }

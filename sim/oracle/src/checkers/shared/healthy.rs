@@ -20,8 +20,8 @@ pub const SETTLED: u64 = 5;
 /// The healthy nodes. Invariant: if any node is healthy, so is a quorum of the voters.
 #[derive(Default)]
 pub struct Healthy {
-    /// The time by which a member's wait on a silent connection may exceed [`SETTLED`] election timeouts, in simulated
-    /// nanoseconds. After the wait, the member replaces the connection.
+    /// A member waits on a silent connection for some time before it reconnects. This is the part of that wait that
+    /// exceeds [`SETTLED`] election timeouts, in simulated nanoseconds.
     excess_silence_ns: u64,
     /// For each pair of nodes, the time until which their connection counts as silent after a fault. A silence counts
     /// for at most `excess_silence_ns`, because [`SETTLED`] already allows for the rest.
@@ -35,7 +35,7 @@ pub struct Healthy {
     /// The time at which an operator last began or finished a change of the cluster, and whether a change is in
     /// progress now.
     changing: (Nanos, bool),
-    /// The latest leader, its term, and the time since which it has led.
+    /// The latest leader: `(term, node, time at which it began to lead)`.
     leader: Option<(u64, NodeNumber, Nanos)>,
 }
 
@@ -152,8 +152,8 @@ impl Healthy {
     }
 }
 
-/// Updates `since`, which says for each node since when some condition has held. `nodes` are the nodes for which the
-/// condition holds now.
+/// Sets `since` to `now` for each of `nodes` that has no time yet, and clears it for all other nodes. So `since` tells
+/// from when each node has been listed without interruption.
 fn renew(since: &mut PerNode<Option<Nanos>>, nodes: &[NodeNumber], now: Nanos) {
     let known: Vec<_> = since.iter().map(|(node, _)| node).collect();
     known.into_iter().filter(|node| !nodes.contains(node)).for_each(|node| since[node] = None);

@@ -39,7 +39,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The key after this step; `None` if the step is impossible in `state`.
+    /// Applies this step to `state` and returns the key's new state, or `None` if the step is impossible there.
     fn take(&self, state: &Value) -> Option<Value> {
         let fits_previous = |previous: &Option<Value>| previous.as_ref().is_none_or(|value| value == state);
         let has = |text: &Option<Text>| state.as_ref().map(|(value, _)| value) == text.as_ref();

@@ -61,7 +61,7 @@ impl LatestConfig {
         *until = if is_learner { Some(Nanos(u64::MAX)) } else { (*until).min(Some(event.at)) };
     }
 
-    /// The node of each voter; `None` for a voter that never started.
+    /// Yields the node on which each voter runs, or `None` for a voter that never started.
     pub fn voters(&self) -> impl ExactSizeIterator<Item = Option<NodeNumber>> {
         let node_of = |id: &u64| self.members.iter().find(|(_, member)| *member == id).map(|(node, _)| node);
         self.voters.iter().map(node_of)
@@ -72,9 +72,9 @@ impl LatestConfig {
         self.removed.get(&self.members[node]).copied()
     }
 
-    /// Whether `error` is the error with which learners reject requests, and the member on `node` was a learner at some
-    /// time after `since`. A promoted member still counts as a learner if network delays may have kept it from learning
-    /// of its promotion.
+    /// Whether `error` is a justified "not supported for learner" error, because the member on `node` was a learner at
+    /// some time after `since`. A promoted member still counts as a learner if network delays may have kept the
+    /// promotion from reaching it.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);

@@ -21,7 +21,7 @@ pub struct LogReplay {
     /// The last index that was replayed.
     index: u64,
     writes: BTreeMap<OpId, Write>,
-    /// The call behind each request, keyed by the request's id in the log.
+    /// Maps a request id in the log to the call that it was proposed for.
     requests: BTreeMap<u64, OpId>,
     /// The user that each log entry names, keyed by the id of its request.
     identities: BTreeMap<u64, Identity>,
@@ -34,7 +34,7 @@ struct Write {
     index: u64,
 }
 
-/// A log entry that a node has applied before any other node.
+/// The result of replaying a log entry, which happens when the first node applies it.
 pub struct AppliedEntry {
     pub index: u64,
     /// The revision of the store before the entry.
@@ -137,7 +137,7 @@ impl LogReplay {
         Ok(AppliedEntry { index, revision_before: before, write: Some(AppliedWrite { op, identity, answer }) })
     }
 
-    /// The call behind a request.
+    /// Returns the call that this request id was proposed for.
     pub fn op(&self, request: u64) -> Option<OpId> {
         self.requests.get(&request).copied()
     }

@@ -86,8 +86,7 @@ pub struct MemberLog {
     has_started: bool,
     /// Whether the scenario changed the content of the disk. If so, what the member recovers proves nothing.
     is_tampered: bool,
-    /// The snapshots that the member has begun to install for a repair since it last recovered, each as its index and
-    /// term.
+    /// The `(index, term)` of each snapshot that the member has begun to install for a repair since it last recovered.
     repairs: Vec<(u64, u64)>,
 }
 
@@ -250,7 +249,7 @@ mod tests {
         log.append(index, digest);
     }
 
-    /// A recovered log with entries of these terms after `before`.
+    /// Builds a recovered log with one entry for each element of `terms`, starting at index `before + 1`.
     fn recovered(hard_state: HardState, before: u64, terms: &[u64]) -> RecoveredLog {
         let entries = (before + 1..).zip(terms).map(|(index, term)| entry(index, *term)).collect();
         RecoveredLog { hard_state, before, entries }

@@ -15,16 +15,16 @@ pub struct MemberPasts {
     pasts: PerNode<Vec<Member>>,
     /// Whether a fault has given the member a different data directory.
     has_other_data: PerNode<bool>,
-    /// The last position in the node's recorded past at which its process ran as a separate cluster, with an empty
-    /// store.
+    /// The last position in `pasts` at which the node ran a separate cluster, with an empty store.
     own_cluster_at: PerNode<Option<usize>>,
-    /// The position in the node's recorded past right after `own_cluster_at`. It is set once the process that ran the
-    /// separate cluster has ended.
+    /// The position in `pasts` right after `own_cluster_at`. It is set once the process that ran the separate cluster
+    /// has ended.
     own_cluster_end: PerNode<usize>,
 }
 
 impl MemberPasts {
-    /// The position in this node's recorded past that stands for the current moment.
+    /// Returns the current position in the node's list of statuses. Pass it to `since` later to get the statuses that
+    /// the node has had from now on.
     pub fn now(&self, node: NodeNumber) -> usize {
         self.pasts[node].len().saturating_sub(1).max(self.own_cluster_end[node])
     }

@@ -26,7 +26,8 @@ impl NetworkDelays {
         }
     }
 
-    /// The time at which the last delay ends on the connections that the request needs, as far as is known now.
+    /// Returns the time at which all known delays on a request's path are over. The path leads from the client to
+    /// `node` and, if `needs_leader` is set, on to the leader and a quorum.
     pub fn end_for_request(
         &self,
         client: u64,

@@ -40,7 +40,7 @@ impl OwnView {
         self.acknowledged.get(&member).copied().unwrap_or(0)
     }
 
-    /// The highest value that a majority of the voters has reached.
+    /// Returns the highest `x` such that `value(voter) >= x` for a majority of the voters.
     pub fn of_quorum<T: Ord + Copy>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
         let mut values: Vec<_> = self.voters.iter().copied().map(value).collect();
         values.sort_unstable();

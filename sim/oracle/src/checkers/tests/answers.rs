@@ -11,7 +11,7 @@ const STRICT: &str = "strict_serializability";
 const KEYS: &str = "key_linearizability";
 const SERIALIZABLE: &str = "serializable_reads";
 
-/// The first read of one key that returned a value.
+/// Finds the first single-key read that returned a value.
 fn found(history: &mut History, serializable: bool) -> Option<Done> {
     let done = history.done().into_iter();
     let mut done = done.filter(|done| reads_now(&done.request, serializable) && is_single(&done.request));
@@ -272,8 +272,8 @@ fn a_wrong_answer_breaks_serializable_reads() {
     });
 }
 
-/// The verdict of `key_linearizability` on a correct history, after applying `change` and inserting `before` ahead of
-/// the first call.
+/// Takes a correct history, inserts `before` ahead of its first call, and applies `change`. Returns the verdict of
+/// `key_linearizability` on the result.
 fn key_linearizability_after(before: Vec<Event>, change: impl Fn(&mut History) -> bool) -> Verdict {
     let (mut events, states) = cluster::history(0, 3);
     let first = events.iter().position(|event| matches!(event.event, Event::Call { .. })).expect("clients call");
@@ -327,7 +327,8 @@ fn key_linearizability_is_undecided_if_one_key_is() {
     assert!(matches!(&verdict, Verdict::Undecided { why } if why.starts_with("key z: ")), "{verdict:?}");
 }
 
-/// Many writes have an unknown outcome. Nodes apply the first one, then a client reads, then nodes apply the others.
+/// Returns the verdict on a history with 40 writes of unknown outcome. A node applies write 0, then a client reads the
+/// value of write number `seen`, and then the node applies the other writes.
 fn read_amid_writes(seen: u64) -> Verdict {
     let puts = 40;
     let node = |event| Event::Node { node: NodeNumber(1), event };

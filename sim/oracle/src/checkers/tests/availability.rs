@@ -8,12 +8,12 @@ use super::{super::Verdict, CONFIG, History, breaks_both, check, cluster::MS};
 
 const AVAILABILITY: &str = "availability";
 
-/// The position of the first event from this time on.
+/// Returns the position of the first event at or after `time`.
 fn at(history: &History, time: Nanos) -> usize {
     history.events.iter().position(|event| event.at >= time).expect("the run goes on")
 }
 
-/// Makes the last leader step down near the end. Returns its machine, and the time.
+/// Makes the last leader step down near the end of the history. Returns its node and the time at which it steps down.
 fn depose(history: &mut History) -> Option<(NodeNumber, Nanos)> {
     let leads = |event: &NodeEvent| match event {
         NodeEvent::RoleChanged { role: Role::Leader, term, .. } => Some(*term),
@@ -33,8 +33,8 @@ fn a_healthy_leader_that_stops_leading_breaks_availability() {
 
 #[test]
 fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_election_timeout() {
-    // The closure delays the packets of `followers` followers. The delay lasts from `from` to `to`, both counted in
-    // election timeouts before the leader steps down.
+    // Deposes the leader after delaying packets from the given number of followers, and returns whether that is a
+    // violation. The delay begins `from` election timeouts before the leader steps down, and ends `to` timeouts before.
     let is_violated = |followers: usize, from: f64, to: f64| {
         let mut history = super::correct(1);
         let (leader, deposed_at) = depose(&mut history).expect("it has a leader");

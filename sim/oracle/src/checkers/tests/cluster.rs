@@ -163,7 +163,7 @@ impl World {
         self.rng.next_u64() % bound
     }
 
-    /// Schedules something after this many milliseconds plus a random fraction of a millisecond.
+    /// Schedules `act` after `ms` milliseconds plus a random fraction of a millisecond.
     pub fn later(&mut self, ms: u64, act: Act) {
         let at = self.now + ms * MS + self.below(MS);
         self.schedule(at, act);
@@ -174,7 +174,7 @@ impl World {
         self.queue.insert((at, self.acts), act);
     }
 
-    /// Sends something over the network.
+    /// Schedules `act` after a random network delay.
     pub fn hop(&mut self, act: Act) {
         let ms = self.below(4);
         self.later(ms, act);

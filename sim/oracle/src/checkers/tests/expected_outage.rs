@@ -10,7 +10,7 @@ use crate::checkers::{
     CheckerConfig, Checkers, Verdict, all, expected_outage::ExpectedOutage, shared::finding::Checker,
 };
 
-/// The events in which three voters start, and then the first two exit for this reason.
+/// Returns events in which three voters start, and then the first two exit for the reason `kind`.
 fn ended(kind: ExitKind) -> Vec<Event> {
     let mut events: Vec<_> = (1..=3).map(started).collect();
     let voters = vec![MemberId(10), MemberId(20), MemberId(30)];
@@ -24,7 +24,7 @@ fn started(node: usize) -> Event {
     Event::Started { node: NodeNumber(node), member: node as u64 * 10 }
 }
 
-/// A call at the third member, and its return.
+/// Returns the call event and the return event of a request to the third member.
 fn called(request: Request, is_acknowledged: bool) -> [Event; 2] {
     let body = Body::Put { previous: None };
     let answer = Answer { member: 30, revision: 2, term: 2, body };

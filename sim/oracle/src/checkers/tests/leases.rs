@@ -7,7 +7,7 @@ use detcd_history::{
 use super::{CORRECT, Done, History, breaks, breaks_both, check};
 use crate::checkers::Verdict;
 
-/// Leases whose grant has succeeded, with their calls.
+/// Returns `(lease id, call)` for each successful grant.
 fn granted(history: &History) -> Vec<(i64, Done)> {
     let lease = |done: Done| match done.request {
         Request::Grant(Grant { lease, .. }) => Some((lease, done)),

@@ -10,7 +10,7 @@ const AVAILABILITY: &str = "availability";
 const DURABILITY: &str = "durability";
 const MEMBERSHIP: &str = "membership";
 
-/// Changes the conf change at this index on all members.
+/// Lets `change` edit the voters and learners that each member reports for the conf change at `index`.
 fn at_change(history: &mut History, index: u64, change: impl Fn(&mut Vec<MemberId>, &mut Vec<MemberId>)) {
     for event in &mut history.events {
         if let Event::Node { event: NodeEvent::ConfChangeApplied { index: at, voters, learners, .. }, .. } =
@@ -86,7 +86,8 @@ fn a_wrong_membership_after_a_restart_breaks_membership() {
     });
 }
 
-/// Inserts an operator's request, these events, and the answer, at a position or at the end.
+/// Inserts an operator's request, the events in `meanwhile`, and the answer. They go to position `at`, or to the end of
+/// the history if `at` is `None`.
 fn ask(
     history: &mut History,
     at: Option<usize>,
@@ -118,7 +119,7 @@ fn a_rejected_change_that_takes_effect_breaks_membership() {
         let what = OperatorRequest::Add { url: "x".into(), learner: true };
         ask(history, Some(if first { at } else { at + 2 }), what, meanwhile, rejected(definite));
         if !first {
-            // The member proposes the change first.
+            // Move the proposal ahead of the event in which the member applies the change.
             let proposed = history.events.remove(at + 3);
             history.events.insert(at, proposed);
         }
@@ -148,7 +149,8 @@ fn a_leader_transfer_without_the_target_as_leader_breaks_membership() {
         ask(history, None, OperatorRequest::MoveLeader { to: id(leader.0 - 1) }, vec![], Ok(vec![]));
         true
     });
-    // A transfer to the current leader is right. The second transfer is not.
+    // The first transfer may succeed, because its target already leads. The second is acknowledged although its target
+    // never becomes leader.
     breaks(MEMBERSHIP, |history| {
         let (to, leader) = (other(history), id(history.last_leader().0.0 - 1));
         ask(history, None, OperatorRequest::MoveLeader { to: leader }, vec![], Ok(vec![]));

@@ -212,7 +212,7 @@ impl History {
         (answer.revision, answer.body) = (revision, state.answer(&state, &done.request));
     }
 
-    /// The node events that `pick` selects, with their positions and nodes.
+    /// Yields `(position, node, value)` for each node event for which `pick` returns a value.
     fn nodes<'a, T>(
         &'a self,
         pick: impl Fn(&'a NodeEvent) -> Option<T> + 'a,

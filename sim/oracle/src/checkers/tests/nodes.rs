@@ -29,7 +29,7 @@ impl History {
         Some(self.node_event(at))
     }
 
-    /// The leader at the end and its term.
+    /// Returns the node and the term of the last leader in the history.
     pub fn last_leader(&self) -> (NodeNumber, Term) {
         let leads = |event: &NodeEvent| match event {
             NodeEvent::RoleChanged { role: Role::Leader, term, .. } => Some(*term),
@@ -85,7 +85,7 @@ fn a_write_that_is_not_on_a_quorum_breaks_durability() {
 
 #[test]
 fn a_loss_in_a_restart_breaks_durability() {
-    // Later entries then leave a gap in the log.
+    // The member recovers only three entries. Its later appends then leave a gap, which `log_matching` may report, too.
     breaks_both(DURABILITY, &[LOGS], |history| {
         let Some(NodeEvent::Recovered { last, entries, .. }) = history.recovered(|_| true) else { return false };
         *last = Index(3);
@@ -176,7 +176,8 @@ fn a_store_without_some_version_breaks_state_machine_safety() {
     assert!(matches!(verdict, Verdict::Holds { .. }), "{verdict:?}");
 }
 
-/// Changes how the second member applies an entry after the bootstrap.
+/// Passes `change` the `Applied` event of the second member to apply entry 20, which is well after the bootstrap.
+/// Returns false if there is no such event.
 pub fn change_second_apply(history: &mut History, change: impl Fn(&mut NodeEvent)) -> bool {
     let applied = |event: &NodeEvent| match event {
         NodeEvent::Applied { index, .. } if index.0 == 20 => Some(()),
@@ -350,9 +351,9 @@ fn append_at_end(history: &mut History, node: NodeNumber, change: impl Fn(&mut T
     true
 }
 
-/// A sole voter leads in term 2, appends an entry and crashes. It restarts in the term `known`, leads in term 2 again
-/// and appends a different entry at the same index. If `second_appends` is set, a second node has also appended the
-/// first entry.
+/// Returns the verdict of `log_matching` on this history: a sole voter leads in term 2, appends an entry and crashes.
+/// It restarts in the term `known`, leads in term 2 again and appends a different entry at the same index. If
+/// `second_appends` is set, a second node has also appended the first entry.
 fn led_twice(known: u64, second_appends: bool) -> Verdict {
     let (one, two) = (NodeNumber(1), NodeNumber(2));
     let recovered = |term: u64| NodeEvent::Recovered {
@@ -454,7 +455,8 @@ fn a_changed_entry_after_a_restart_breaks_log_matching() {
     });
 }
 
-/// A leader in term 5 commits a write, which the third member lacks. Then the nodes report the events in `then`.
+/// Returns the verdict of `durability` on this history: a leader in term 5 commits a write that the third member lacks,
+/// and the `(node, event)` pairs in `then` follow.
 fn after_a_commit(then: &[(usize, NodeEvent)]) -> Verdict {
     let voters: Vec<_> = (1..=3).map(MemberId).collect();
     let configured = NodeEvent::ConfChangeApplied { index: Index(0), voters, learners: Vec::new(), valid: true };

@@ -97,7 +97,7 @@ fn recovery_must_happen_within_its_bound() {
     assert!(matches!(verdict(4_000, &events[..events.len() - 1]), Verdict::Undecided { .. }));
 }
 
-/// The position of a return in the calm period at the end.
+/// Returns the position of the return of a linearizable call in the fault-free period at the end of the history.
 fn calm_return(history: &History) -> Option<usize> {
     let calm = |at: usize| history.events[at].at >= Nanos(15_000 * cluster::MS);
     history.done().into_iter().find(|done| calm(done.call) && !done.request.is_serializable()).map(|done| done.at)
@@ -162,7 +162,7 @@ fn late_with_delays(duration_ms: u64, connections: impl Fn(&Parties) -> Vec<(Hos
     verdicts
 }
 
-/// The hosts that a call needs.
+/// The hosts that take part in a call.
 struct Parties {
     client: Host,
     member: Host,

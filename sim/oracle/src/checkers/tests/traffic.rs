@@ -56,7 +56,7 @@ pub struct Watcher {
 pub struct Tell(Watched);
 
 impl State {
-    /// The store after a request. Without a request it stays the same.
+    /// Returns the state after executing `request`, or an unchanged copy if it is `None`.
     pub fn after(&self, request: Option<&Request>) -> State {
         let mut next = self.clone();
         let mut put = |key: &Text, value: &Text| {
@@ -125,7 +125,7 @@ impl State {
         }
     }
 
-    /// The events of a watch on `keys` between this store and the next.
+    /// Returns the events that a watch on `keys` gets when the store changes from `self` to `next`.
     pub fn events(&self, next: &State, keys: &Keys, previous: bool) -> Vec<WatchedEvent> {
         let mut all: Vec<_> = self.keys.keys().chain(next.keys.keys()).filter(|key| keys.contains(key)).collect();
         all.sort();
@@ -384,14 +384,14 @@ impl World {
         self.watchers[watcher].cursor = start.max(revision + 1);
     }
 
-    /// A watcher's events of one revision.
+    /// Returns the events that the watcher must get for `revision`.
     fn events(&self, watcher: usize, revision: i64) -> Vec<WatchedEvent> {
         let Watcher { keys, previous, .. } = &self.watchers[watcher];
         let at = self.states.partition_point(|state| state.revision < revision);
         self.states[at - 1].events(&self.states[at], keys, *previous)
     }
 
-    /// A member has applied an entry and sends the events to its watchers.
+    /// Sends the events of log entry `index` to the watchers of member `at`, which has just applied it.
     pub fn tell(&mut self, at: usize, index: usize) {
         let revision = self.states[index].revision;
         for watcher in 0..self.watchers.len() {
@@ -433,7 +433,8 @@ impl World {
         self.heard(watcher, what);
     }
 
-    /// The watcher gets a progress notification. Sometimes it cancels its watch and moves to another member.
+    /// Sends a progress notification to the watcher if it is up to date. Sometimes the watcher cancels its watch
+    /// instead, and moves to another member.
     fn progress(&mut self, watcher: usize) {
         let Watcher { at, cursor, .. } = self.watchers[watcher];
         let revision = self.states[self.members[at].applied].revision;

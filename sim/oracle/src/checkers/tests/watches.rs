@@ -10,7 +10,7 @@ use crate::checkers::Verdict;
 const WATCH: &str = "watch";
 
 impl History {
-    /// All responses with events: their positions, watchers and events.
+    /// Returns `(position in the history, watcher, events)` for each watch response that has events.
     fn responses(&self) -> Vec<(usize, WatcherId, Vec<WatchedEvent>)> {
         let responses = self.events.iter().enumerate().filter_map(|(at, event)| match &event.event {
             Event::Watch { watcher, what: Watched::Events { events, .. } } => Some((at, *watcher, events.clone())),
@@ -96,7 +96,7 @@ fn events_in_the_wrong_place_break_watch() {
         history.events[pair[0].0].event = std::mem::replace(&mut history.events[pair[1].0].event, first);
         true
     });
-    // Two responses share a revision.
+    // The events of one revision are split across two responses.
     breaks(WATCH, |history| {
         let all = history.responses();
         let Some((at, watcher, events)) =
@@ -192,7 +192,8 @@ fn wrong_headers_and_progress_break_watch() {
     });
 }
 
-/// Watches that begin and end in the calm period at the end: their watchers, and the positions of both events.
+/// Finds the watches that begin and end in the final fault-free period. Returns `(watcher, asked, ended)` for each,
+/// where the last two are positions in the history.
 fn calm_watches(history: &History) -> Vec<(WatcherId, usize, usize)> {
     let (mut asked, mut watches) = (std::collections::BTreeMap::new(), Vec::new());
     for (at, event) in history.events.iter().enumerate() {
