@@ -23,11 +23,11 @@ const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
 /// The timeout for a restart. It is long because a member with much data starts slowly.
 const RESTARTED_WITHIN: Duration = Duration::from_secs(600);
 const STOPPED_WITHIN: Duration = Duration::from_secs(10);
-/// The timeout of one read from a member that may not serve yet.
+/// The timeout for a read that checks whether a member is ready to serve.
 const PROBE: Duration = Duration::from_secs(2);
-/// A member is idle if it uses at most a twentieth of a core during this time.
+/// The interval over which CPU use is sampled to detect idleness. A member is idle if it uses at most 5% of a core.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// After this time a cluster counts as idle even if it is still busy.
+/// The longest wait for a cluster to become idle. After that, the benchmark continues anyway.
 const IDLE_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -112,8 +112,8 @@ impl Cluster {
         self.run_learner(address).await
     }
 
-    /// Kills a learner, awaits `meanwhile`, and then restarts the learner on its data. The result is the same as that
-    /// of [`Cluster::add_learner`].
+    /// Kills a learner, awaits `meanwhile`, and then restarts the learner on its data. Like [`Cluster::add_learner`],
+    /// returns the catch-up time and the learner.
     pub async fn restart_learner(
         &self,
         mut learner: Member,

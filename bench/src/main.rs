@@ -40,7 +40,7 @@ use crate::{
     commands::{compare, growth, hostile, large, peaks, simulation, turns},
 };
 
-// The clients share the machine with the servers, so their own cost should be low.
+// Use a fast allocator, because the benchmark's clients compete with the servers for this machine's CPUs.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -89,7 +89,7 @@ fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
             biased;
             stopped = stop_signal() => {
                 stopped.map_err(|error| Failure::Run(format!("cannot listen for signals: {error}")))?;
-                // Dropping the other future kills the members and removes their directories.
+                // Dropping the benchmark's future kills the members and removes their directories.
                 Err(Failure::Run("stopped by a signal; no report was written".into()))
             }
             result = work => result,

@@ -34,7 +34,7 @@ pub struct Report {
 #[derive(Debug)]
 pub struct ReportRow {
     pub name: String,
-    /// The readings, indexed by competitor and then by round.
+    /// The readings of this row, indexed as `rounds[competitor][round][measure]`.
     pub rounds: Vec<Vec<Vec<Reading>>>,
 }
 
@@ -53,8 +53,8 @@ impl Report {
         format!("{facts}\n{}{}\n{}", self.summary, self.render_medians(), self.render_rounds())
     }
 
-    /// Renders a table with each competitor's worst round, which is the one in which the first of `measures` was
-    /// highest. Rows that lack one of the measures are left out.
+    /// Renders a table that shows each competitor's worst round for each row. The worst round has the highest value of
+    /// `measures[0]`. Rows that lack one of `measures` are left out.
     pub fn render_worst_rounds(&self, measures: &[Measure]) -> String {
         let names = measures.iter().map(|measure| measure.name.into()).collect();
         let mut table = table_head(&["worst round of", "competitor"], names);
@@ -122,7 +122,8 @@ impl ReportRow {
     }
 }
 
-/// Returns the header of a table: columns of text, then columns of numbers.
+/// Renders the header of a Markdown table. The columns titled `texts` come first, followed by the right-aligned columns
+/// titled `numbers`.
 fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
     let alignment = vec!["---"; texts.len()].into_iter().chain(vec!["---:"; numbers.len()]);
     let alignment = table_line(alignment.map(String::from));

@@ -35,7 +35,7 @@ pub const BULK: &str = "bulk/";
 /// short, which lets more puts fit into one request.
 pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
-/// The prefix of long keys.
+/// The prefix of the very long keys that some attacks use.
 const LONG: &str = "long/";
 /// The number of keys that get large values, and also the number of long keys.
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
@@ -129,7 +129,8 @@ pub fn leader(_: u64) -> Call {
     Call::Framed("/v3electionpb.Election/Leader", framed(&LeaderRequest { name: BULK.trim_end_matches('/').into() }))
 }
 
-/// Returns requests that are padded with a million unknown fields, each with the path of its gRPC method.
+/// Returns one `(gRPC path, encoded request)` pair for each of five methods. Every request is padded with a million
+/// unknown fields.
 fn padded_frames() -> [(&'static str, Bytes); 5] {
     let padding = [15 << 3, 0].repeat(1_000_000);
     let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watches::create("none"))) };
@@ -189,8 +190,8 @@ pub fn long_key_put(number: u64) -> PutRequest {
     PutRequest { key: long_bytes(LONG, number), ..Default::default() }
 }
 
-/// Returns 1.4 MB that begin with `start`. Only the last byte depends on `number`. That byte is scrambled, so
-/// consecutive numbers do not give sorted results.
+/// Returns a byte string of 1.4 MB that begins with `start`. Only the last byte depends on `number`. That byte is
+/// scrambled, so that the strings for consecutive numbers are not already sorted.
 fn long_bytes(start: &str, number: u64) -> Bytes {
     let mut bytes = Vec::from(start);
     bytes.resize(1_400_000, 7);
@@ -322,8 +323,8 @@ pub fn many_deletions(_: u64) -> Call {
     Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(13, |_, key| Op::RequestDeleteRange(range(key))))).clone())
 }
 
-/// Builds a transaction that deletes keys and then puts them with `ignore_value`. The transaction passes etcd's check
-/// for duplicate keys, because that check overlooks the deletion of an open-ended range.
+/// Builds a transaction that deletes keys and then puts them with `ignore_value`. etcd does not reject it for duplicate
+/// keys, because its check overlooks the deletion of an open-ended range.
 pub fn kept_and_deleted(_: u64) -> Call {
     static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
         let mut txn = full_txn(16, |_, key| Op::RequestPut(PutRequest { ignore_value: true, ..short_put(key) }));
@@ -345,14 +346,14 @@ pub fn many_leases(number: u64) -> Call {
     Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
-/// Builds a nested transaction with `each` operations in every innermost transaction. `make` builds an operation from
-/// its position and a key number. The key numbers come in a shuffled order.
+/// Builds a nested transaction with `each` operations in every innermost transaction. `make(index, key_number)` builds
+/// one operation. The key numbers come in a shuffled order.
 fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
     nest(each, |lowest, at, key| lowest.success.push(op(make(at, key))))
 }
 
-/// Builds a nested transaction that is full of compares, each of which succeeds if its keys exist. `end` returns the
-/// end of a compare's range.
+/// Builds a nested transaction with `each` compares in every innermost transaction. A compare succeeds if its keys
+/// exist. `end` maps a key number to the compare's range end.
 fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
     let result = CompareResult::NotEqual as i32;
     let compare = |key| Compare {
@@ -367,8 +368,8 @@ fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
     txn
 }
 
-/// Nests transactions three levels deep, with 20 in each parent. `add` is called `each` times for every innermost
-/// transaction.
+/// Builds a tree of transactions that is three levels deep, with 20 children per parent. To fill the 8,000 leaves, it
+/// calls `add(leaf, index, key_number)` `each` times per leaf. `index` counts the calls across all leaves.
 fn nest(each: u32, add: impl Fn(&mut TxnRequest, u32, u32)) -> TxnRequest {
     let mut txns = vec![TxnRequest::default(); 8_000];
     (0..8_000 * each).for_each(|at| add(&mut txns[(at / each) as usize], at, at * 7_919 % SHORT_KEYS));
@@ -387,7 +388,7 @@ pub fn short_put(number: u32) -> PutRequest {
     PutRequest { key: short_key(number), ..Default::default() }
 }
 
-/// Builds a transaction that puts `keys` keys. Each `number` gives different keys.
+/// Builds a transaction with `keys` puts under the prefix `start`. `number` selects which keys are written.
 fn puts(start: &str, number: u64, keys: usize) -> TxnRequest {
     let keys = (0..keys as u64).map(|n| format!("{start}/{:08}", number * TXN_OPS as u64 + n));
     let puts = keys.map(|key| PutRequest { key: key.into(), value: "a value".into(), ..Default::default() });

@@ -22,7 +22,8 @@ const BATCH: u64 = 100;
 /// others.
 const TRIAL: u64 = 4_000;
 const TRIAL_LIFE: Duration = Duration::from_secs(5);
-/// The leases live this many times as long as granting them is expected to take, because the servers may slow down.
+/// A safety factor in case the servers slow down: the leases' lifetime includes the expected time to grant them,
+/// multiplied by this number.
 const RESERVE: u32 = 2;
 /// The preparation ends this long before the leases expire. TTLs are whole numbers of seconds, so the first lease
 /// expires up to a second before the last one.
@@ -50,7 +51,8 @@ pub async fn prepare(endpoints: &[Endpoint]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Grants a batch of leases. The value of each lease's key is the time at which the lease expires.
+/// Grants a batch of leases that expire at the Unix time `end`, and attaches one key to each. The key's value is `end`
+/// in milliseconds.
 async fn grant(connection: &mut Connection, first: u64, end: Duration) -> Result<(), Status> {
     let leases = (first..first + BATCH).map(|number| FIRST_ID + number as i64);
     let granted = leases.clone().map(|id| {
@@ -67,7 +69,7 @@ async fn grant(connection: &mut Connection, first: u64, end: Duration) -> Result
     Ok(())
 }
 
-/// Waits until all keys are gone. Returns how long that took after their leases had expired.
+/// Waits until the server has deleted all the leases' keys. Returns the time from the leases' expiry until then.
 pub async fn wait(endpoint: &Endpoint) -> Result<Duration, Failure> {
     let failed = |status: Status| Failure::Run(format!("cannot read the keys of leases: {}", status.message()));
     let mut connection = Connection::open(endpoint).await?;

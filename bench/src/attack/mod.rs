@@ -186,7 +186,7 @@ impl Attacker {
         }
     }
 
-    /// Makes the call once from every client, all at the same time.
+    /// Has every client send the request from `call` once, all at the same time.
     async fn once(&self, call: fn() -> Call) -> Result<(), Failure> {
         let connections = self.connections(COPIES).await?;
         let begun = Instant::now();

@@ -47,7 +47,7 @@ pub struct CompareOptions {
     pub keys: u64,
     /// Overrides [`default_connections`].
     pub connections: Option<u32>,
-    /// Whether the last competitor is the floor, the minimal server in [`crate::floor`].
+    /// Whether the last competitor is the minimal baseline server in [`crate::floor`].
     pub has_floor: bool,
     pub dir: PathBuf,
     pub out: Option<PathBuf>,
@@ -57,7 +57,7 @@ pub struct CompareOptions {
 pub struct LargeOptions {
     pub competitors: Vec<Competitor>,
     pub rounds: usize,
-    /// Whether to measure the peaks of memory (`--peaks`) instead of the usual rows.
+    /// Whether to measure peak memory use (`--peaks`) instead of taking the usual measurements.
     pub peaks: bool,
     /// The size of all values together, in megabytes.
     pub data_mb: u64,
@@ -112,7 +112,7 @@ pub struct SimOptions {
     pub out: Option<PathBuf>,
 }
 
-/// A binary that takes etcd's flags, and its name in the table.
+/// A server binary to benchmark, and its name in the report. The binary must accept etcd's flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Competitor {
     pub name: String,

@@ -11,8 +11,8 @@ pub const TXN_OPS: usize = 128;
 /// The limit on the bytes of keys and values in a transaction. A single put may exceed it.
 const TXN_BYTES: usize = 256 << 10;
 
-/// Writes `put(number)` for each of `numbers`. The keys must differ within a transaction, and all puts must have the
-/// same size.
+/// Writes the request `put(number)` for each of `numbers`, batched into transactions. No key may occur twice in a
+/// batch, and all puts must have the same size.
 pub async fn write(
     endpoints: &[Endpoint],
     numbers: Range<u64>,

@@ -69,7 +69,8 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// One TCP connection, which clones share. A workload that needs another of etcd's services adds its client here.
+/// The gRPC clients of one TCP connection. Clones share the connection. If a workload needs another etcd service, add a
+/// client for it here.
 #[derive(Clone)]
 pub struct Connection {
     pub auth: AuthClient<Channel>,
@@ -126,7 +127,7 @@ impl Connection {
 /// The number of clients that [`make_calls`] uses.
 const CALLERS: u64 = 16;
 
-/// Makes the calls with the numbers `0..count`, spread over a few clients that each have their own connection.
+/// Makes `count` calls, numbered from 0. They are spread over a few clients, each with its own connection.
 pub async fn make_calls(
     endpoints: &[Endpoint],
     count: u64,

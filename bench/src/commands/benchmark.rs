@@ -21,9 +21,9 @@ pub struct Benchmark<'a> {
 }
 
 impl Benchmark<'_> {
-    /// Runs all rounds and publishes the report. `setup` describes what is measured. `run_round` returns the readings
-    /// of each row for one competitor. The second argument of `run_round` is a label for the round, for use in
-    /// messages.
+    /// Runs all rounds and publishes the report. `setup` holds the lines that describe the benchmark in the report.
+    /// `run_round(competitor, label)` runs one round for one competitor and returns its readings for each of `rows`.
+    /// `label` identifies the round in messages.
     pub async fn run(
         &self,
         setup: impl IntoIterator<Item = String>,

@@ -1,4 +1,5 @@
-//! Compares the speed and the memory of binaries: each gets a new cluster and runs the same rows.
+//! Compares the speed and memory use of several binaries. Each gets a new cluster and goes through the same
+//! measurements, one per row of the report.
 use std::time::Duration;
 
 use detcd_node::proto::etcdserverpb::WatchResponse;
@@ -37,7 +38,8 @@ const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals:
 const LOAD_CPU: Measure = Measure { name: "load CPU, µs/op", decimals: 1, headline: false };
 const OTHER_CPU: Measure = Measure { name: "other CPU, cores", decimals: 2, headline: false };
 pub const FAILED_CALLS: Measure = Measure { name: "failed calls", decimals: 0, headline: false };
-/// The resident memory after this row and all earlier rows have run. A faster competitor has written more data by then.
+/// The resident memory after this measurement, including the data that earlier measurements wrote. A faster competitor
+/// has written more data by then.
 const RESIDENT_SO_FAR: Measure = Measure { name: "resident so far, MB", decimals: 1, headline: false };
 const RESIDENT: Measure = Measure { name: "resident, MB", decimals: 1, headline: true };
 const RESIDENT_MAX: Measure = Measure { name: "resident at its peak, MB", decimals: 1, headline: true };
@@ -74,8 +76,8 @@ pub fn describe_setup(options: &CompareOptions) -> [String; 4] {
     ]
 }
 
-/// Runs one round for one competitor, and returns the readings of each row. The load rows share a cluster, and the
-/// memory row has its own.
+/// Runs one round for one competitor, and returns the readings for each row of the report. All load measurements share
+/// one cluster. The memory measurement gets a fresh cluster.
 async fn run_round(
     options: &CompareOptions,
     competitor: &Competitor,

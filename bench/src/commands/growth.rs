@@ -27,7 +27,7 @@ use crate::{
 };
 
 const EACH: Measure = Measure { name: "resident for each, bytes", decimals: 0, headline: true };
-/// The second size is this many times the first.
+/// Each measurement is taken twice, the second time with this many times as many keys, watches or leases.
 const FACTOR: u64 = 10;
 /// The number of watches on one stream, and the number of leases that a client grants at a time.
 const BATCH: u64 = 100;
@@ -43,8 +43,8 @@ enum Kind {
     Leases,
 }
 
-/// The kinds of objects to measure, each with a name and a divisor. For example, a divisor of 10 means a tenth as many
-/// objects as keys.
+/// One `(kind, name, divisor)` for each kind of object to measure. The number of objects is the number of keys divided
+/// by `divisor`.
 const KINDS: [(Kind, &str, u64); 3] =
     [(Kind::Keys, "keys", 1), (Kind::Watches, "watches", 10), (Kind::Leases, "leases", 10)];
 

@@ -163,7 +163,7 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     ])
 }
 
-/// Writes `versions` versions in total, spread over `keys` keys.
+/// Makes `versions` puts, cycling through `keys` keys with the prefix `start`. The keys are attached to `lease`.
 async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: i64) -> Result<(), Failure> {
     let put = |number| {
         let key = format!("{start}{:08}", number % keys).into();
@@ -172,7 +172,8 @@ async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: 
     fill::write(&cluster.endpoints(), 0..versions, put).await
 }
 
-/// Returns values in a scattered order, so that sorting them takes work.
+/// Returns the value for the put with this number. Consecutive numbers give scattered values, so that sorting by value
+/// takes work.
 fn value_of(number: u64) -> bytes::Bytes {
     format!("v{:06}", number * 7_919 % 1_000_000).into()
 }

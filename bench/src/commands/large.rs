@@ -21,8 +21,9 @@ use crate::{
 
 /// The `--snapshot-count` that is used when checkpoints are measured.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
-/// Before a member is killed, it gets extra puts up to a fixed total, so that all competitors restart with the same
-/// data. The total is one put for each key, plus this many puts for each second that a load measurement lasts.
+/// The write rate that [`level_puts`] assumes. Before a member is killed, it gets extra puts up to a fixed total, so
+/// that all competitors restart with the same amount of data. The total is `keys + seconds * LEVEL_PUTS_PER_SECOND`,
+/// where `seconds` is the length of a load measurement.
 const LEVEL_PUTS_PER_SECOND: u64 = 30_000;
 /// The backend quota. It is high because etcd rejects writes once its data exceeds the quota.
 const QUOTA_BYTES: u64 = 32 << 30;
@@ -114,7 +115,7 @@ struct Round<'a> {
     peak: u64,
     /// The number of values written so far.
     puts: u64,
-    /// The p99 latency under the plain load, in milliseconds.
+    /// The baseline p99 latency in milliseconds, measured while the member only serves puts.
     plain_p99_ms: f64,
 }
 

@@ -26,7 +26,7 @@ use crate::{
     workload::{Data, KeyOrder},
 };
 
-/// The allocator returns freed memory within this time.
+/// How long to wait for a member's allocator to return freed memory to the operating system.
 const SETTLE_TIME: Duration = Duration::from_secs(6);
 /// The keys are overwritten in this many slices, each followed by a compaction.
 const SLICES: u64 = 40;
@@ -169,8 +169,8 @@ impl Round<'_> {
         removed.map_err(|error| Failure::Run(format!("cannot remove the backup: {error}")))
     }
 
-    /// Runs the binary as a tool, with `words` and `more` as its arguments. Returns its peak memory in bytes, and how
-    /// long it ran.
+    /// Runs a subcommand of the binary. The arguments are `words`, split at spaces, followed by `more`. Returns the
+    /// process's peak anonymous memory in bytes, and how long it ran.
     async fn tool(&self, words: &str, more: &[impl AsRef<OsStr>]) -> Result<(u64, Duration), Failure> {
         let failed = |what: String| Failure::Run(format!("'{} {words}' {what}", self.binary.display()));
         let mut command = Command::new(self.binary);
@@ -206,8 +206,8 @@ impl Round<'_> {
         }
         let learner = self.add_restarted(restarted)?;
         let missed = async {
-            // Wait before writing, so that the leader has to send a snapshot later. If it had heard from the member
-            // recently, it would keep the log entries that the member misses.
+            // Wait before writing, so that the leader has to send a snapshot later. A leader that had recently heard
+            // from the stopped member would keep the missed log entries for it.
             tokio::time::sleep(SETTLE_TIME).await;
             self.overwrite(self.options.keys().min(MISSED_BYTES / u64::from(self.options.value_size))).await
         };

@@ -16,7 +16,7 @@ const CPU: Measure = Measure { name: "CPU, s", decimals: 2, headline: false };
 const PER_CALL: Measure = Measure { name: "CPU, µs/call", decimals: 1, headline: true };
 const EVENTS: Measure = Measure { name: "events per simulated s", decimals: 0, headline: true };
 
-/// Each row of the report has a name, the simulator's name for the load, and the number of simulated seconds.
+/// One `(row name, name of the simulator's load, simulated seconds)` for each row of the report.
 const ROWS: [(&str, &str, u64); 2] = [("idle", "idle", 20_000), ("100 calls/s", "calls", 600)];
 
 /// The fields of the simulator's summary that are used here.

@@ -1,5 +1,4 @@
-//! The floor is the minimal server that serves as a baseline. This module builds its responses to the calls of the
-//! workloads. Responses to reads are encoded only once.
+//! Builds the responses of the floor, the minimal baseline server. Responses to reads are encoded once and cached.
 use std::{
     collections::BTreeMap,
     convert::Infallible,
@@ -28,7 +27,7 @@ use crate::workload::value_bytes_of;
 pub struct Answers {
     quorum: Quorum,
     value_bytes: usize,
-    /// The encoded responses to reads, by the number of keys and the size of a value.
+    /// A cache of encoded range responses, keyed by `(number of keys, value size)`.
     pages: Mutex<BTreeMap<(usize, usize), Bytes>>,
 }
 

@@ -38,13 +38,14 @@ enum Kind {
     Notice,
 }
 
-/// A call that waits for a quorum, with its revision and its request.
+/// A call that waits for a quorum: `(revision, encoded request, sender that wakes the caller)`.
 type Waiting = (i64, Bytes, oneshot::Sender<()>);
 
 pub struct Quorum {
     reads: mpsc::UnboundedSender<Waiting>,
     writes: mpsc::UnboundedSender<Waiting>,
-    /// The next revision. Each member uses a different last byte, so that revisions are unique.
+    /// The next revision to assign. Its lowest byte is different on each member, so that no two members assign the same
+    /// revision.
     revision: AtomicI64,
     member: Arc<Member>,
 }

@@ -87,7 +87,8 @@ pub struct Figures {
     pub p90_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
-    /// The CPU time of the clients. If it is near `1e6 / operations_per_second`, the clients are the bottleneck.
+    /// The clients' CPU time per operation, in microseconds. If it is near `1e6 / operations_per_second`, the clients
+    /// are the bottleneck.
     pub load_cpu_us_per_op: f64,
     /// The resource usage of the servers, summed over all processes in [`Plan::pids`].
     pub server: Option<ServerFigures>,
@@ -158,7 +159,7 @@ impl Clients {
     }
 }
 
-/// Runs until `work` is done, and ignores [`Plan::until`].
+/// Runs and measures the load until `work` completes. [`Plan::until`] is ignored.
 pub async fn run_during<T>(
     plan: &Plan,
     work: impl Future<Output = Result<T, Failure>>,
@@ -234,7 +235,8 @@ impl CpuUse {
     }
 }
 
-/// Writes every key once. If the preparation consists of plain puts and all keys exist, nothing is written.
+/// Writes every key once, using the workload `preparation`. This is skipped if that workload is [`Workload::Put`] and
+/// all keys already exist.
 async fn prepare(preparation: Workload, connections: &[Connection], session: &Session) -> Result<(), Failure> {
     let ((key, range_end), keys) = (session.data.key_range(), session.data.keys);
     let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };

@@ -34,7 +34,7 @@ use crate::workload::KeyOrder;
 /// A key-value store that fails some puts.
 #[derive(Default)]
 struct Server {
-    /// For each key, its value, the number of its puts, and the revision of its last put.
+    /// Maps each key to `(value, number of puts, revision of the last put)`.
     puts: Mutex<BTreeMap<Bytes, (Bytes, u32, i64)>>,
     revision: AtomicI64,
     calls: AtomicU32,
@@ -120,7 +120,7 @@ impl Kv for Server {
     }
 }
 
-/// Grants and renews leases.
+/// A mock lease service that grants and renews leases.
 #[derive(Default)]
 struct Leases {
     granted: AtomicU32,

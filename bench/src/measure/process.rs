@@ -14,12 +14,12 @@ impl CpuTime {
         Ok(CpuTime::from_ticks(ticks))
     }
 
-    /// Returns the time in which this machine's cores were busy, including time that the hypervisor took.
+    /// Returns the total time that this machine's cores have been busy, including steal time.
     pub fn of_machine() -> Result<CpuTime, Failure> {
         Ok(CpuTime::from_ticks(read_machine_ticks()?.busy))
     }
 
-    /// Returns the time that the hypervisor took from this machine's cores.
+    /// Returns the total steal time: the time that the hypervisor has taken from this machine's cores.
     pub fn stolen() -> Result<CpuTime, Failure> {
         Ok(CpuTime::from_ticks(read_machine_ticks()?.stolen))
     }
@@ -52,7 +52,7 @@ impl ThreadTimes {
         ThreadTimes(ticks)
     }
 
-    /// Returns the CPU time of each thread since `earlier`, leaving out threads that have not run.
+    /// Returns the CPU time used since `earlier`, by thread name. Threads that have not run are left out.
     pub fn since(&self, earlier: &ThreadTimes) -> impl Iterator<Item = (String, Duration)> {
         self.0.iter().filter_map(|(name, ticks)| {
             let ticks = ticks.saturating_sub(earlier.0.get(name).copied().unwrap_or(0));

@@ -22,7 +22,7 @@ pub async fn call(
     read(connection, data.key(number), data.value_bytes, consistency).await
 }
 
-/// Reads a key whose value has this size.
+/// Reads `key`. Fails unless it exists and its value is `value_bytes` long.
 pub async fn read(
     connection: &mut Connection,
     key: Bytes,

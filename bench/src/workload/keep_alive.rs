@@ -14,7 +14,7 @@ use crate::client::Connection;
 /// expires.
 const TTL_SECONDS: i64 = 600;
 
-/// The streams that no call uses at the moment. Calls take them in turn.
+/// A pool of idle keep-alive streams. Calls take streams from it in turn.
 #[derive(Default)]
 pub struct Streams(Mutex<VecDeque<Stream>>);
 

@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{Session, get, range, scatter, txn};
 use crate::client::{Connection, watches::prefix};
 
-/// There is one node for this many pods, and one pod for each of [`Data::keys`].
+/// The number of pods per Kubernetes node. The total number of pods is [`Data::keys`].
 const PODS_PER_NODE: u64 = 10;
 /// A pod is this many times as large as a node's Lease object.
 const POD_SIZE: usize = 8;
@@ -42,7 +42,8 @@ pub async fn create(connection: &mut Connection, session: &Session, pod: u64) ->
     write_pod(connection, session, pod, pod).await
 }
 
-/// Returns the size of this key's value in any workload, given that ordinary values have `value_bytes` bytes.
+/// Returns the size of the value that the workloads store under `key`. It is `value_bytes`, except that pods are
+/// larger.
 pub fn value_bytes_of(key: &[u8], value_bytes: usize) -> usize {
     if key.starts_with(PODS.as_bytes()) { value_bytes * POD_SIZE } else { value_bytes }
 }

@@ -73,12 +73,12 @@ impl Workload {
         }
     }
 
-    /// Returns the workload that must run first to write the data for this workload, if any. That preparing workload
-    /// must make [`Data::keys`] calls.
+    /// Returns the workload that writes this workload's initial data, if it needs any. The caller must run the returned
+    /// workload first, for [`Data::keys`] calls.
     pub fn preparation(self) -> Option<Workload> {
         match self {
             Workload::Get | Workload::SerializableGet | Workload::Range | Workload::Mixed => Some(Workload::Put),
-            // Preparing with transactions also teaches the clients the keys' revisions.
+            // Write the keys with transactions, so that the clients also learn each key's revision.
             Workload::Txn => Some(Workload::Txn),
             Workload::Kubernetes => Some(Workload::KubernetesObjects),
             Workload::Put | Workload::LeaseGrant | Workload::KeepAlive => None,
@@ -91,7 +91,7 @@ impl Workload {
         if self == Workload::WatchFanOut { FAN_OUT_WRITERS } else { clients }
     }
 
-    /// Makes the call with this number.
+    /// Makes one call of this workload. `number` is the call's sequence number in the run.
     pub async fn call(self, connection: &mut Connection, session: &Session, number: u64) -> Result<(), Status> {
         let data = &session.data;
         match self {
@@ -162,7 +162,7 @@ pub enum KeyOrder {
     Scattered,
 }
 
-/// The keys and values of a run. Both depend only on the number of a call.
+/// Generates the keys and values of a run. Both are derived from a call's sequence number alone.
 #[derive(Debug, Clone)]
 pub struct Data {
     pub keys: u64,

@@ -18,7 +18,8 @@ use crate::flags::{Flags, Request};
 const VARIABLE: &str = "DETCD_IMAGE_WORKDIR";
 const FORMER: &str = "/";
 
-/// Reads the flags with `parse`, and leaves the process in the directory to which their relative paths refer.
+/// Parses the flags with `parse`, and chooses the working directory against which relative paths are resolved: either
+/// the current one, or `/` as in the former image.
 pub fn choose(parse: impl Fn() -> Result<Request, String>) -> Result<Request, String> {
     let workdir = env::current_dir().unwrap_or_default();
     // There is nothing to do outside the image, or if the operator has set the container's working directory, because

@@ -94,7 +94,7 @@ fn read(option: &str, path: &str) -> Result<Vec<u8>, String> {
     fs::read(path).map_err(|error| format!("cannot read {option}={path}: {error}; check the path and the permissions"))
 }
 
-/// Reads a public key. As in etcd, the file may have a certificate in place of the key.
+/// Converts a public key from PEM to DER. As in etcd, the PEM text may hold a certificate instead of a bare key.
 fn public_der(pem: &[u8]) -> Option<Vec<u8>> {
     if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(pem) {
         return Some(key.to_vec());

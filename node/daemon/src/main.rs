@@ -39,8 +39,8 @@ use self::{
 const FILES_MAX_FALLBACK: u64 = 1_024;
 /// The number of file descriptors that each connection thread's runtime keeps open.
 const FILES_OF_THREAD: u64 = 4;
-/// The number of connection threads is capped at the open-file limit divided by this number, so that the threads' own
-/// files use only a small share of that limit.
+/// At most one connection thread is started per this many file descriptors of the open-file limit. This keeps the
+/// threads' own descriptors to a small share of the limit.
 const FILES_SERVED_BY_THREAD_MIN: u64 = 128;
 const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
@@ -131,11 +131,12 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64)
     flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     tokio::spawn(limits::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
-    // From here on no signal is lost, not even for the first process of a container.
+    // Install the signal handlers now. From here on no stop signal is lost, even if this process is PID 1 in a
+    // container.
     let mut signal = Box::pin(stop_signal());
     let is_stopping = Arc::new(AtomicBool::new(false));
     let host = host::real(tls, files_max, threads, is_stopping.clone(), &flags.config, flags.has_profiles);
-    // Ignore a disk error here, because the node reports it when it meets it again.
+    // Ignore a disk error here. The node will run into the same error and report it.
     let has_data = storage::exists(&flags.config, &*host.disk).await.unwrap_or(true);
     tokio::select! {
         biased;
@@ -229,16 +230,17 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-/// Ends the process by the signal that stopped it, as etcd's `HandleInterrupts` does, so that the parent process sees
-/// why it ended. The kernel does not let the first process of a container end in this way, so that process exits with
-/// success (see `pid_namespaces(7)`).
+/// Terminates the process by re-raising the signal that stopped the member, so that the parent sees the cause. etcd's
+/// `HandleInterrupts` does the same. PID 1 of a container cannot be killed this way (see `pid_namespaces(7)`), so it
+/// exits with success instead.
 fn exit_by(signal: i32) -> ExitCode {
     if std::process::id() == 1 {
         return ExitCode::SUCCESS;
     }
     let status = std::process::ExitStatus::from_raw(signal);
     debug_assert_eq!(status.signal(), Some(signal));
-    // An instrumented build, as bench/pgo makes it, writes its counters to this file only if `main` returns.
+    // Do not raise the signal in an instrumented build (see bench/pgo), which writes its profile only if `main`
+    // returns.
     if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
         restore_default(signal);
         // SAFETY: the call is defined for every signal number.

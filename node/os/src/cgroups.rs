@@ -36,7 +36,7 @@ fn smallest_limit(root: &Path) -> Option<(u64, PathBuf)> {
     hierarchies.flat_map(|hierarchy| hierarchy.limits(root)).min_by_key(|(limit, _)| *limit)
 }
 
-/// The groups of this process in one version of control groups.
+/// The location of this process in one cgroup hierarchy, either v1 or v2.
 #[derive(Debug, PartialEq, Eq)]
 struct Hierarchy {
     is_version_2: bool,
@@ -63,7 +63,8 @@ impl Hierarchy {
             let mut system = system.split(' ');
             let (kind, options) = (system.next()?, system.nth(1)?);
             let fits = if is_version_2 { kind == "cgroup2" } else { kind == "cgroup" && is_memory(options) };
-            // A container may see only its own group, but under the name that the group has outside the container.
+            // A container may have only its own cgroup mounted, while `/proc/self/cgroup` shows that cgroup's path on
+            // the host.
             let below = Path::new(group).strip_prefix(mounted).ok().filter(|below| !below.starts_with(".."));
             fits.then(|| Hierarchy { is_version_2, own: top.join(below.unwrap_or(Path::new(""))), top: top.to_owned() })
         })
@@ -75,7 +76,7 @@ impl Hierarchy {
             if self.is_version_2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
         let groups = self.own.ancestors().take_while(|group| group.starts_with(&self.top));
         let files = groups.flat_map(|group| names.iter().map(|name| group.join(name)));
-        // Without a limit the file says `max`, and in version 1 a very large number.
+        // If there is no limit, the file contains `max` in cgroup v2, and a very large number in v1.
         let mut limits: Vec<_> = files.filter_map(|file| Some((read(&file)?.trim().parse().ok()?, file))).collect();
         if !self.is_version_2 {
             let stat = self.own.join("memory.stat");

@@ -58,7 +58,7 @@ fn permits(count: u64) -> Permits {
 pub struct LimitedAcceptor {
     acceptor: Acceptor,
     role: ConnectionKind,
-    /// The permits of all listeners with this role.
+    /// The pool of connection permits that this listener shares with all other listeners of the same role.
     shared: Permits,
     own: Arc<Semaphore>,
     logged_at: Option<Instant>,

@@ -218,8 +218,8 @@ const NOT_SUPPORTED: [i32; 4] = [libc::ENOSYS, libc::EINVAL, libc::ESPIPE, libc:
 /// later fsync may not report them again.
 pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     match sync_range(file, offset, len, libc::SYNC_FILE_RANGE_WRITE) {
-        // Without support, the final fsync writes everything. This call has not waited for any write, so the error is
-        // not a disk error.
+        // If `sync_file_range` is not supported, the final fsync writes everything. Ignoring the error cannot hide a
+        // disk failure, because this call has not waited for any write.
         Err(error) if error.raw_os_error().is_some_and(|error| NOT_SUPPORTED.contains(&error)) => return Ok(()),
         result => result?,
     }
@@ -229,9 +229,9 @@ pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     if range.is_empty() { Ok(()) } else { sync_range(file, range.start, range.end - range.start, and_wait) }
 }
 
-/// After a write of `len` bytes at `offset`, the caller must wait for the writeback of an earlier range. Returns that
-/// range. The file is written from its beginning and without gaps, so earlier calls have already waited for everything
-/// before this range.
+/// Returns the byte range whose writeback must be awaited after writing `len` bytes at `offset`. It trails the write by
+/// [`WRITE_BEHIND_BYTES_MAX`]. The file is written sequentially from its start, so earlier calls have covered
+/// everything before this range.
 fn range_to_wait_for(offset: u64, len: u64) -> Range<u64> {
     offset.saturating_sub(WRITE_BEHIND_BYTES_MAX)..(offset + len).saturating_sub(WRITE_BEHIND_BYTES_MAX)
 }
@@ -245,8 +245,9 @@ fn sync_range(file: &fs::File, offset: u64, len: u64, flags: libc::c_uint) -> io
     }
 }
 
-/// Appends to `bytes`, which hold the file's content from `offset` on, until their length is `len`. Returns the number
-/// of bytes read, which may be smaller. The memory need not be initialized first.
+/// Continues a read of `len` bytes at `offset`, of which `bytes` holds the part read so far. Appends to `bytes` with a
+/// single `pread`, without zeroing the memory first. Returns the number of bytes added, which may be fewer than were
+/// missing.
 fn append_from(file: &fs::File, bytes: &mut Vec<u8>, len: usize, offset: u64) -> io::Result<usize> {
     let at = libc::off64_t::try_from(offset + bytes.len() as u64).map_err(io::Error::other)?;
     let missing = len - bytes.len();

@@ -44,7 +44,7 @@ static CONFIG: Option<&'static c_char> = {
     Some(unsafe { &*text.as_ptr() })
 };
 
-/// This runs before the allocator is initialised, which is before `main`.
+/// Registers a constructor that runs before `main`, and before the allocator is initialised.
 #[used]
 #[unsafe(link_section = ".init_array.00200")]
 static AT_START: extern "C" fn() = {

@@ -55,7 +55,8 @@ fn parse(stat: &str, limits: &str, system: &str, page: f64, tick: f64) -> Option
     })
 }
 
-/// Reads one field of `netstat`. That file has a line with names, and below it a line with their values.
+/// Returns the `IpExt` counter called `name` from `/proc/self/net/netstat`. In that format, a line of names is
+/// followed by a line of values.
 fn field_of_netstat(text: &str, name: &str) -> Option<u64> {
     let (names, values) = text.lines().zip(text.lines().skip(1)).find(|(names, _)| names.starts_with("IpExt:"))?;
     let (_, value) = names.split(' ').zip(values.split(' ')).find(|(other, _)| *other == name)?;

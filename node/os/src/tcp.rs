@@ -194,7 +194,8 @@ mod tests {
         assert!(error.contains("no interface \"missing0\""), "{error}");
     }
 
-    /// Returns an address that does not answer, because its listener has no room for another connection.
+    /// Returns an address to which connecting hangs, because its listener's backlog is full. The caller must keep the
+    /// returned listener and the connections that fill the backlog.
     async fn silent_address() -> (SocketAddr, TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -74,7 +74,7 @@ pub fn warn(line: impl Display) {
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
-/// An error of the operating system as Go prints it: "no such file or directory".
+/// Formats an operating system error as Go does, for example "no such file or directory".
 pub fn describe(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error ") {

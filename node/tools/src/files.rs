@@ -9,7 +9,7 @@ use std::{
 
 use crate::error::{Error, Result};
 
-/// The time within which a process is assumed to lock a part file that it has created. An empty, unlocked part file
+/// The grace period that a process has between creating a `.part` file and locking it. An empty, unlocked `.part` file
 /// counts as abandoned only after this time.
 const LOCK_TIME: Duration = Duration::from_secs(10);
 

@@ -185,8 +185,9 @@ impl Gateway {
         tracing::warn!("no endpoint is left, so a client's connection is closed");
     }
 
-    /// Chooses the next member to try. Members that have failed come last. Among equal ones, the least recently tried
-    /// comes first.
+    /// Chooses the next endpoint for client connection `number`, skipping the indexes in `tried`. Returns its index and
+    /// address. Endpoints that failed recently come last. Ties are broken by priority, and then in favour of the least
+    /// recently tried.
     fn choose(&self, tried: &[usize], number: u64) -> Option<(usize, String)> {
         let mut endpoints = self.endpoints.lock();
         let has_failed = |endpoint: &Endpoint| endpoint.failed_at.is_some_and(|at| at.elapsed() < self.retry_delay);

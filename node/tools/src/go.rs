@@ -4,7 +4,7 @@ use std::{fmt::Write, num::IntErrorKind, time::Duration};
 
 use detcd_node::config::parse_integer;
 
-/// Go's single-character escapes: the character after the backslash, and the character that the escape stands for.
+/// Go's single-character escapes. For example, `('n', '\n')` means that a backslash followed by `n` is a newline.
 const ESCAPES: [(char, char); 9] = [
     ('a', '\x07'),
     ('b', '\x08'),
@@ -117,7 +117,7 @@ pub(crate) fn parse_list(text: &str) -> Vec<String> {
     fields.iter().map(|field| field.trim().to_owned()).filter(|field| !field.is_empty()).collect()
 }
 
-/// Reads the id of a member.
+/// Parses a hexadecimal number, such as a member id.
 pub(crate) fn parse_hex(text: &str) -> Result<u64, String> {
     u64::from_str_radix(text, 16).map_err(|error| not_a_number("ParseUint", text, error.kind()))
 }

@@ -35,7 +35,8 @@ pub fn run(line: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// The tool, its name as the user typed it, and its arguments.
+/// Selects the tool from the executable's name or the first argument. Returns the tool, its display name (such as
+/// `detcd ctl`), and the remaining arguments.
 fn choose(line: &[OsString]) -> Option<(&'static Command, &'static str, &[OsString])> {
     let (program, words) = line.split_first()?;
     let name = Path::new(program).file_name()?.to_string_lossy();

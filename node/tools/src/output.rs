@@ -99,7 +99,8 @@ impl Answer {
         self.form(Format::Protobuf, |text| text.bytes = message.encode_to_vec())
     }
 
-    /// Describes the answer as a table, and in the simple format as comma-separated rows.
+    /// Supplies the output for two formats: `table` draws `rows` under `titles`, and `simple` prints each row as a
+    /// comma-separated line.
     pub fn rows(self, titles: &[&str], rows: &[Vec<String>]) -> Answer {
         let answer = self.simple(|text| rows.iter().for_each(|row| text.line(row.join(", "))));
         answer.form(Format::Table, |text| text.bytes = table::draw(titles, rows).into())

@@ -33,7 +33,7 @@ fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Wraps a text so as to minimise the sum of the squares of the unused space at the ends of its lines.
+/// Wraps a text into lines of similar length. It minimises the sum of the squared unused widths of the lines.
 fn wrap(text: &str) -> Vec<String> {
     let words: Vec<_> = text.split([' ', '\n']).collect();
     let limit = words.iter().map(|word| width(word)).fold(COLUMN_WIDTH, usize::max);

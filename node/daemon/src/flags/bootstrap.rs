@@ -10,7 +10,8 @@ use super::{Result, tls::check_peers, values::Values};
 /// contain it regardless of the member's name.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
-/// Each flag `discovery-X`, and the flag of `etcdctl` with the same meaning.
+/// The discovery flags that have an equivalent in `etcdctl`. A pair `(X, Y)` means that `--discovery-X` corresponds to
+/// `etcdctl --Y`.
 const CLIENT_FLAGS: [(&str, &str); 10] = [
     ("endpoints", "endpoints"),
     ("cacert", "cacert"),
@@ -28,7 +29,8 @@ const CLIENT_FLAGS: [(&str, &str); 10] = [
 pub enum Bootstrap {
     /// The configuration already lists the members.
     Listed,
-    /// The members cannot be found. A member without data fails with this error, and, as in etcd, one with data starts.
+    /// The flags give no usable way to find the members. A member without data fails with this error. As in etcd, a
+    /// member that already has data starts anyway.
     Impossible(String),
     Dns {
         domain: String,
@@ -43,7 +45,8 @@ pub enum Bootstrap {
 }
 
 impl Values {
-    /// Sets the initial members if the flags list them.
+    /// Returns the method that the flags select for finding the initial members. If the flags list the members
+    /// directly, it also stores them in `config`.
     pub fn bootstrap(&self, config: &mut Config, tls: &TlsFlags) -> Result<Bootstrap> {
         let ways = ["initial-cluster", "discovery", "discovery-srv", "discovery-endpoints"];
         let is_chosen = |name: &&str| !["", DEFAULT_CLUSTER].contains(&self.text(name).as_str());

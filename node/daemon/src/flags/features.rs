@@ -5,8 +5,8 @@ use detcd_node::config::{self, parse_switch};
 
 use super::{Result, values::Values};
 
-/// The feature gates that switch all features of one stage at once, each with its stage. They do not affect a feature
-/// that is set by name.
+/// The `(gate, stage)` pairs for the gates that switch all alpha or all beta features at once. These gates do not
+/// affect a feature that is set by name.
 const STAGES: [(&str, &str); 2] = [("AllAlpha", "ALPHA"), ("AllBeta", "BETA")];
 
 struct Feature {

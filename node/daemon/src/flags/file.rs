@@ -9,7 +9,8 @@ use super::{
     yaml::{self, Node},
 };
 
-/// The sections of the file, each with a prefix. The prefix followed by a key of that section gives the name of a flag.
+/// One `(section name, flag prefix)` for each section of the file. For example, the key `cert-file` in
+/// `peer-transport-security` sets the flag `--peer-cert-file`.
 const SECTIONS: [(&str, &str); 7] = [
     ("client-transport-security", ""),
     ("peer-transport-security", "peer-"),
@@ -19,7 +20,8 @@ const SECTIONS: [(&str, &str); 7] = [
     ("discovery-secure", "discovery-"),
     ("discovery-auth", "discovery-"),
 ];
-/// The keys of the file whose names differ from those of their flags.
+/// One `(key, flag)` for each setting whose name in the file differs from its flag. The key includes its section's
+/// prefix.
 const RENAMED: [(&str, &str); 8] = [
     ("allowed-cn", "client-cert-allowed-cn"),
     ("allowed-hostname", "client-cert-allowed-hostname"),
@@ -35,7 +37,8 @@ const MAY_BE_EMPTY: [&str; 2] = ["initial-cluster-token", "auth-token"];
 /// The deepest nesting of sections. `discovery-config` has sections that have sections of their own.
 const SECTION_DEPTH_MAX: usize = 3;
 
-/// Reads the file. `shown` is the flag or variable that names it, for error messages.
+/// Reads the settings in the configuration file at `path`. `shown` is the flag or variable that gave the path, for
+/// error messages.
 pub fn read(path: &str, shown: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>> {
     let bytes = fs::read(path).map_err(|error| format!("{shown}: cannot read {path}: {error}"))?;
     let mut file = File { path, warnings, settings: Vec::new() };
@@ -54,7 +57,8 @@ struct File<'a> {
 }
 
 impl File<'_> {
-    /// As in etcd, keys that differ only in letter case are read in the order of their bytes.
+    /// Reads the settings of one section and its subsections. `prefix` is prepended to each key to form a flag name. As
+    /// in etcd, keys that differ only in letter case are read in byte order.
     fn read_section(&mut self, keys: &BTreeMap<Rc<str>, Node>, prefix: &str, depth: usize) -> Result<()> {
         for (key, value) in keys.iter().filter(|(_, value)| **value != Node::Null) {
             let name = format!("{prefix}{}", key.to_lowercase());
@@ -84,7 +88,7 @@ impl File<'_> {
         let text = match (value, value.switch().filter(|_| is_switch), value.integer()) {
             (_, Some(switch), _) => Some(switch.to_string()),
             (.., Some(number)) if kind == Some(Kind::Number) => Some(number.to_string()),
-            // etcd's file has durations in nanoseconds.
+            // In etcd's configuration file, a duration given as a plain number is in nanoseconds.
             (.., Some(nanos)) if kind == Some(Kind::Duration) => Some(format!("{nanos}ns")),
             (Node::List(items), ..) => {
                 items.iter().map(Node::text).collect::<Option<Vec<_>>>().map(|all| all.join(","))

@@ -45,7 +45,7 @@ pub struct Flags {
     pub connection_threads: usize,
     /// The options of the flight recorder, or `None` if nothing is recorded.
     pub flight: Option<FlightOptions>,
-    /// Whether clients may take profiles.
+    /// Whether clients may request CPU and heap profiles.
     pub has_profiles: bool,
     /// Warnings to log once logging is set up.
     pub warnings: Vec<String>,
@@ -111,7 +111,8 @@ fn flag(arg: &str, rest: &mut dyn Iterator<Item = Result<String>>) -> Result<Set
     Ok(Setting { name: name.to_owned(), value, shown: format!("--{name}") })
 }
 
-/// Returns the setting of an environment variable, unless it is empty or not meant for etcd.
+/// Converts an environment variable to a setting. Returns `None` if the value is empty or the name does not begin with
+/// `ETCD_`.
 fn variable(key: String, value: String) -> Option<Setting> {
     let own = key.strip_prefix("ETCD_")?;
     // etcd recognises only variables whose names are in upper case.

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::flight::{self, FlightOptions};
 
-/// Joins `http` and `https` URLs with the same host and port, which etcd allows, into one `http+https` URL (see `net`).
+/// Merges an `http` and an `https` URL that have the same host and port into one `http+https` URL (see `net`). etcd
+/// allows both schemes on one port.
 fn join_schemes(urls: &[String]) -> Vec<String> {
     let joined = urls.iter().filter_map(|url| {
         if url.starts_with("https://") && urls.contains(&url.replacen("https", "http", 1)) {
@@ -180,8 +181,8 @@ impl Values {
         Ok((heartbeat, election))
     }
 
-    /// Returns the URLs to advertise, from the flag `name`. `listen` is the name of the matching flag with the URLs to
-    /// listen on.
+    /// Returns the URLs to advertise. `name` and `listen` name a pair of flags, such as `advertise-client-urls` and
+    /// `listen-client-urls`.
     fn advertised(&self, name: &str, listen: &str) -> Result<Vec<String>> {
         let default = find(name).expect("the flag is in the table").default;
         Ok(default_host::advertised(self.urls(name)?, default, &self.urls(listen)?))
@@ -257,7 +258,8 @@ impl Values {
     fn keep_alive(&self) -> Result<KeepAlive> {
         let time = |name| self.time(name).map(Duration::from_millis);
         let (interval, timeout) = (time("grpc-keepalive-interval")?, time("grpc-keepalive-timeout")?);
-        // As in etcd, zero means the default of its gRPC library, and the interval is at least one second.
+        // As in etcd, a zero interval or timeout selects grpc-go's defaults. Otherwise the interval is at least one
+        // second.
         if interval.is_zero() || timeout.is_zero() {
             return Ok(KeepAlive::DEFAULT);
         }

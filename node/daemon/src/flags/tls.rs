@@ -4,17 +4,17 @@ use detcd_os::tls::{IdentityFiles, ListenerFlags, NamedFile, Protocol, Restricti
 
 use super::{Result, Values};
 
-/// The flags of one kind of listener.
+/// The names of the TLS flags for either the client listeners or the peer listeners.
 struct Names {
     kind: &'static str,
-    /// The flags whose URLs use this certificate.
+    /// The flags that set the listen URLs to which these TLS settings apply.
     listen: &'static [&'static str],
     cert: &'static str,
     key: &'static str,
     trusted_ca: &'static str,
     cert_auth: &'static str,
-    /// The flags for the certificate and the key with which a member connects to peers. `None` for clients, because no
-    /// member connects to them.
+    /// The `(certificate, key)` flags for outgoing connections to peers. `None` for clients, because a member never
+    /// connects to them.
     connecting: Option<(&'static str, &'static str)>,
     crl: &'static str,
     allowed_common_names: &'static str,
@@ -188,8 +188,8 @@ impl Values {
         }
     }
 
-    /// Reads the flags that restrict certificates. They need a trusted CA: without one, the other side needs no
-    /// certificate.
+    /// Reads the flags for the revocation list and the allowed certificate names. These flags require a trusted CA,
+    /// because otherwise the other side need not present a certificate at all.
     fn restrictions(&self, names: &Names) -> Result<RestrictionFlags> {
         let (common_names, hosts) = (self.list(names.allowed_common_names), self.list(names.allowed_hosts));
         if !common_names.is_empty() && !hosts.is_empty() {

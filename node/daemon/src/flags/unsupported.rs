@@ -5,7 +5,7 @@
 
 struct Subject {
     name: &'static str,
-    /// Each flag with etcd's default.
+    /// The `(name, default value in etcd)` of each flag.
     flags: &'static [(&'static str, &'static str)],
 }
 

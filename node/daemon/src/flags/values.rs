@@ -20,7 +20,7 @@ pub struct Setting {
 
 #[derive(Default)]
 pub struct Values {
-    /// The settings that were given, by the current names of their flags.
+    /// The settings that were given, keyed by flag name. An old flag name is replaced by the current name.
     given: BTreeMap<&'static str, Setting>,
     /// Whether the settings come from a configuration file.
     pub is_file: bool,
@@ -105,7 +105,8 @@ fn url_error(url: &str) -> String {
 }
 
 impl Values {
-    /// Sets a flag. As in etcd, its last value counts, but repeated `--feature-gates` are combined.
+    /// Sets a flag. As in etcd, the last value wins if a flag is repeated, except that the values of `--feature-gates`
+    /// are combined.
     pub fn set(&mut self, setting: Setting) {
         let Some(flag) = find(canonical(&setting.name)) else {
             let flag = unsupported::find(canonical(&setting.name)).expect("callers know that etcd has this flag");

@@ -36,8 +36,8 @@ use parking_lot::Mutex;
 
 use crate::host;
 
-/// The smallest size of the tape, the flight recorder's buffer in memory. A smaller tape would be costly, because each
-/// time half of it is full, the replica is cloned with all its watches and leases.
+/// The minimum size of the flight recorder's in-memory buffer (the tape). A smaller buffer would be costly, because the
+/// replica is cloned with all its watches and leases whenever half of the buffer has been filled.
 pub const BYTES_MIN: u64 = 16 << 20;
 const THREAD: &str = "recorder";
 /// The longest period that the recorder's in-memory buffer (the tape) covers. It holds the last two and a half to five
@@ -48,8 +48,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Creating a file with this name in the recordings directory requests a recording.
 const REQUEST: &str = "request";
 const EXTENSION: &str = "recording";
-/// The number of newest recordings of each kind that are kept. The oldest one is kept too, because in a crash loop it
-/// shows how the loop began.
+/// How many of the newest recordings of each kind are kept. The very first recording is kept too, because it shows how
+/// a crash loop began.
 const NEWEST_KEPT: usize = 2;
 
 static HAS_SIGNAL: AtomicBool = AtomicBool::new(false);

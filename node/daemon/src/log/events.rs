@@ -51,13 +51,13 @@ impl Probe for EventLog {
             NodeEvent::Serving => {
                 memory::end_huge_pages();
                 info!("ready to serve client requests");
-                // systemd then starts the units that depend on this member. If systemd did not start the member, this
+                // Tell systemd that the member is ready, so that it starts the dependent units. Outside systemd this
                 // does nothing.
                 if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
                     warn!(%error, "cannot tell systemd that this member is ready");
                 }
             }
-            // The process prints the reason of a failure as its last line.
+            // Failures are not logged here, because the process prints the reason just before it exits.
             _ => {}
         }
         // Take the lock only for events that affect the quorum. Other events are frequent, and must not wait for it.
@@ -91,7 +91,7 @@ struct Quorum {
     /// Peers from which this member receives a stream.
     peers: BTreeSet<u64>,
     has_leader: bool,
-    /// Whether `NoQuorum` was reported since the last leader.
+    /// Whether `NoQuorum` has been reported since this member last had a leader.
     is_reported: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The log line for an error that ends the process. Programs match etcd's words in `msg` and `error`, so detcd's own
-//! words go into `advice`.
+//! Logs an error that ends the process. The fields `msg` and `error` keep etcd's wording, because programs match on
+//! them. detcd's own explanation goes into the field `advice`.
 use std::io;
 
 use detcd_node::{config::parse_url, error::Failure};
@@ -7,7 +7,8 @@ use tracing::error;
 
 /// Errors with this target have the level `fatal`.
 pub const TARGET: &str = "fatal";
-/// The beginning of the error for a variable and a flag that set the same option. The name of the variable follows.
+/// The prefix of the error message for an option that is set by both an environment variable and a flag. The variable's
+/// name follows the prefix.
 pub const CONFLICT: &str = "the environment variable ";
 
 pub fn of_flags(text: &str) {
@@ -20,7 +21,8 @@ pub fn of_flags(text: &str) {
     }
 }
 
-/// Logs an error. detcd's errors say what to do after their first semicolon, and that part becomes `advice`.
+/// Logs a fatal error. `text` has the form `problem; what to do`, and is split at the first semicolon into the fields
+/// `error` and `advice`.
 pub fn of(message: &str, text: &str) {
     let (error, advice) = text.split_once("; ").unzip();
     error!(target: TARGET, error = error.unwrap_or(text), advice, "{message}");

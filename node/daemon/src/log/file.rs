@@ -13,8 +13,8 @@ use serde::Deserialize;
 
 use super::utc;
 
-/// The value of `--log-rotation-config-json`. The names of rotated files have the time in UTC, so `localtime` has no
-/// effect.
+/// The parsed value of `--log-rotation-config-json`. Its option `localtime` is ignored: the timestamps in the names of
+/// rotated files are always in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Rotation {
@@ -30,7 +30,7 @@ pub struct Rotation {
     compress: bool,
 }
 
-/// As in etcd's library lumberjack, a negative limit means the same as 0.
+/// Deserializes a rotation limit. A negative number becomes 0, as in lumberjack, etcd's log rotation library.
 fn limit<'de, D: serde::Deserializer<'de>, T: TryFrom<i128> + Default>(number: D) -> Result<T, D::Error> {
     Ok(T::try_from(i128::deserialize(number)?).unwrap_or_default())
 }

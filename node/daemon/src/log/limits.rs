@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use detcd_core::rare::{self, Rare};
 
-/// The time between two checks of the counts, and so between two lines about the same limit.
+/// How often the limit counters are checked. Each limit is logged at most once per interval.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 const LIMITS: [(Rare, &str); 8] = [

@@ -143,7 +143,7 @@ impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = String::new();
         let _ = write!(text, "{value:?}"); // Writing to a `String` cannot fail.
-        // etcd's fields with URLs are lists.
+        // Log a field named `*-urls` as a JSON array, as etcd does.
         let list = field.name().ends_with("-urls").then(|| serde_json::from_str(&text).ok()).flatten();
         self.0.insert(field.name().to_owned(), list.unwrap_or_else(|| text.into()));
     }
@@ -171,7 +171,7 @@ fn timestamp() -> String {
     format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
 }
 
-/// Returns the date, the time and the microseconds of a moment in UTC.
+/// Splits `time` into `("YYYY-MM-DD", [hour, minute, second], microseconds)`, in UTC.
 fn utc(time: SystemTime) -> (String, [u64; 3], u32) {
     let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let seconds = time.as_secs();

@@ -1,4 +1,4 @@
-//! The log line with the settings that a member starts with, as etcd's `print` in `server/embed/etcd.go` writes it.
+//! Logs the member's settings at startup, in the format of etcd's `print` in `server/embed/etcd.go`.
 use std::time::Duration;
 
 use detcd_node::config::{ClusterState, Config, ETCD_VERSION, Retention};

@@ -23,7 +23,7 @@ pub struct Sockets {
     limit: ConnectionLimit,
     /// Whether clients' connections are served by threads other than the one that accepts them.
     moves_clients: bool,
-    /// The time that the machine of a peer has to accept a connection.
+    /// The timeout for establishing a connection to a peer.
     connect_timeout: Duration,
 }
 
@@ -108,8 +108,8 @@ async fn resolve(address: &str) -> io::Result<SocketAddr> {
     preferred(tcp::resolve(&unescape_zone(address)).await?.into_iter())
 }
 
-/// Returns the address to take if a name has several. As in etcd, IPv4 comes first, because clients expect `localhost`
-/// at 127.0.0.1.
+/// Picks one of the addresses that a host name resolved to. As in etcd, IPv4 is preferred, because clients expect
+/// `localhost` at 127.0.0.1.
 fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAddr> {
     let first = addresses.min_by_key(|address| address.is_ipv6());
     first.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
@@ -147,7 +147,7 @@ mod tests {
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
         let address = listener.local_addr().unwrap();
-        // Nothing accepts these connections. Soon the kernel has no room for another one.
+        // Fill the listener's backlog with connections that are never accepted.
         let (wait, mut waiting) = (Duration::from_millis(300), Vec::new());
         while let Ok(stream) = timeout(wait, TcpStream::connect(address)).await {
             waiting.push(stream.unwrap());

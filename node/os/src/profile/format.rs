@@ -84,12 +84,12 @@ impl Frame {
 
 pub struct Writer {
     profile: Profile,
-    /// The id of each frame's location and function.
+    /// The id assigned to each frame. It serves as both the location id and the function id in the profile.
     ids: BTreeMap<Frame, u64>,
 }
 
 impl Writer {
-    /// Starts a profile. `values` has the name and the unit of each value of a sample.
+    /// Starts a profile in which each sample has two values. `values` gives their `(name, unit)`.
     pub fn new(values: [(&str, &str); 2], duration: Duration) -> Writer {
         let profile =
             Profile { texts: vec![String::new()], duration_nanos: duration.as_nanos() as i64, ..Profile::default() };

@@ -83,7 +83,8 @@ unsafe fn control<T>(option: &CStr, mut value: T) -> io::Result<()> {
     }
 }
 
-/// Returns each stack, with the estimated number and bytes of all its allocations.
+/// Parses jemalloc's heap dump into one `(stack addresses, [allocations, bytes])` per stack. The sampled numbers are
+/// scaled up to estimate the real totals.
 fn samples(text: &str) -> Vec<(Vec<usize>, [i64; 2])> {
     let interval = text.lines().next().and_then(|line| line.strip_prefix("heap_v2/")?.parse::<f64>().ok());
     let sample = |block: &str| {

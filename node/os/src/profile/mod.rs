@@ -32,7 +32,7 @@ pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
         Profile::Cpu(time) => of_cpu(time).await,
         Profile::Heap => spawn_blocking(|| unsampled(heap::profile)).await?,
     };
-    // Free the symbols, which may take more memory than the data.
+    // Clear the symbol cache, which may take more memory than the store's data.
     spawn_blocking(backtrace::clear_symbol_cache).await?;
     profile
 }

@@ -4,7 +4,7 @@
 //! lock during a stack walk. So a thread would deadlock if the signal arrived while it was already walking its stack.
 use std::{mem::zeroed, ptr::null_mut};
 
-/// Does the work while `SIGPROF` is blocked for this thread. It does not allocate.
+/// Runs `work` with `SIGPROF` blocked on this thread. This function itself does not allocate.
 pub fn unsampled<T>(work: impl FnOnce() -> T) -> T {
     // SAFETY: zeros are a valid set of signals, and all pointers are to these two sets.
     let before = unsafe {

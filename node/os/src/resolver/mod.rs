@@ -43,7 +43,7 @@ pub(crate) async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
     .await
 }
 
-/// Returns the name that has the PTR records of an address (RFC 1035, 3.5; RFC 3596, 2.5).
+/// Returns the DNS name for a reverse (PTR) lookup of `address` (RFC 1035, 3.5; RFC 3596, 2.5).
 fn reverse_name(address: IpAddr) -> String {
     match address {
         IpAddr::V4(ip) => ip.octets().iter().fold("in-addr.arpa.".into(), |rest, byte| format!("{byte}.{rest}")),

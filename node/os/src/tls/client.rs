@@ -51,7 +51,8 @@ impl Connector {
         }))
     }
 
-    /// Does the handshake with the server at `host:port`. `protocol` is the name in ALPN.
+    /// Performs the TLS handshake over `stream` with the server at `address` (`host:port`). `protocol` is offered in
+    /// ALPN.
     pub async fn connect(&self, address: &str, protocol: &[u8], stream: Io) -> io::Result<Io> {
         let mut config = self.0.clone();
         config.alpn_protocols = vec![protocol.to_vec()];

@@ -11,11 +11,11 @@ pub fn rejected(reason: String) -> Error {
 /// Describes a failed handshake. If a certificate was rejected, the text begins with `rejection`.
 pub fn describe(error: &io::Error, rejection: &str) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        // These are etcd's words for the most frequent mistake.
+        // Use etcd's message for the most common mistake, which is a plaintext connection where TLS is expected.
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "tls: first record does not look like a TLS handshake; the other side must use https".into()
         }
-        // rustls would show the reason as Rust code.
+        // Print the reason directly, because rustls would print it in `Debug` format.
         Some(Error::InvalidCertificate(CertificateError::Other(OtherError(reason)))) => {
             format!("{rejection}: {reason}")
         }

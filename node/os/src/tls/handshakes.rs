@@ -34,7 +34,7 @@ pub struct Handshakes {
     handshake: Handshake,
     role: ConnectionKind,
     bounds: Bounds,
-    /// Every handshake whose outcome was not taken yet.
+    /// The handshake tasks, including finished tasks whose result has not been collected yet.
     tasks: JoinSet<Outcome>,
     /// Handshakes that have neither ended nor been canceled, oldest first.
     in_progress: BTreeMap<u64, InProgress>,
@@ -161,8 +161,8 @@ impl Listener for Handshakes {
         Box::pin(async move {
             loop {
                 let full = self.in_progress.len() >= self.bounds.in_progress;
-                // Cancel at most one handshake at a time. A canceled handshake gives its permit back only when its task
-                // has ended, which `tasks` shows.
+                // Cancel at most one handshake at a time. A canceled handshake keeps its connection permit until its
+                // task ends. Until then, `tasks` is longer than `in_progress`.
                 let makes_room = (full || self.listener.is_full())
                     && !self.in_progress.is_empty()
                     && self.tasks.len() == self.in_progress.len();
@@ -201,7 +201,7 @@ struct Handshake {
     accepts_plain: bool,
     /// Whether another thread serves the connections.
     moves: bool,
-    /// The permits that limit how many threads sign at the same time.
+    /// Limits how many threads compute handshake signatures at the same time.
     signing: Arc<Semaphore>,
 }
 
@@ -238,9 +238,9 @@ impl Handshake {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
                 Err(error) => return Err(error),
             }
-            // Only the first flight takes a permit, because signing the answer to the client's first message takes most
-            // of the time. Later messages must not wait behind other clients' first messages, or no handshake would end
-            // in time when many begin.
+            // Take a signing permit only for the client's first message, because signing the reply to it is the
+            // expensive step. If later messages had to queue behind other clients' first messages, a burst of
+            // handshakes would all time out.
             let permit = match has_signed {
                 true => None,
                 false => Some(self.signing.clone().acquire_owned().await.expect("the semaphore is never closed")),
@@ -266,7 +266,7 @@ impl Handshake {
 
 async fn begins_with_tls(stream: &Socket) -> io::Result<bool> {
     const HANDSHAKE: u8 = 22;
-    // Only a TCP port can have two URLs, one with TLS and one without.
+    // Assume TLS on a Unix socket, because only a TCP port can serve both TLS and plaintext.
     let Socket::Tcp(stream) = stream else { return Ok(true) };
     let mut first = [0];
     Ok(stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE)
@@ -286,7 +286,7 @@ async fn send_all(connection: &mut ServerConnection, mut stream: &Socket) -> io:
 /// Limits the rate of log lines: a burst, then one line per interval.
 struct LogLimit {
     left: u32,
-    /// The time up to which the allowance in `left` has been refilled. It gains one line per interval.
+    /// The time of the last refill of `left`, which grows by one line per interval.
     counted: Instant,
     suppressed: u64,
 }

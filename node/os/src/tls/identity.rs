@@ -29,7 +29,8 @@ struct Current {
     /// The [`Stamp`]s of the certificate file and the key file when they were last read successfully. A different stamp
     /// means that the file has changed.
     stamps: [Stamp; 2],
-    /// The stamps of the files when they last could not be read, so that the failure is logged only once.
+    /// The [`Stamp`]s of the certificate file and the key file at the last failed read. They prevent the same failure
+    /// from being logged twice.
     failed: Option<[Stamp; 2]>,
     key: Arc<CertifiedKey>,
 }
@@ -90,7 +91,7 @@ fn read(files: &IdentityFiles, provider: &CryptoProvider) -> Result<Arc<Certifie
     let signer = signer.map_err(|error| {
         format!("{}; supported are RSA with 2048 to 8192 bits, ECDSA and Ed25519", pem::unusable(key, &error))
     })?;
-    // rustls cannot parse certificates of X.509 version 1.
+    // Check here that the key matches the certificate. rustls cannot do it for X.509 version 1, which it cannot parse.
     let parsed = X509Certificate::from_der(&chain[0]);
     let (_, certificate) = parsed.map_err(|_| pem::unusable(cert, &"its first certificate is damaged"))?;
     if signer.public_key().is_some_and(|public| public.as_ref() != certificate.public_key().raw) {

@@ -50,7 +50,7 @@ type Result<T> = std::result::Result<T, String>;
 pub struct TlsFlags {
     pub client: ListenerFlags,
     pub peer: ListenerFlags,
-    /// Whether peers may connect from an address that their certificate does not have.
+    /// Whether a peer may connect from an address that is not listed in its certificate.
     pub skip_address_check: bool,
     pub protocol: Protocol,
 }
@@ -63,7 +63,7 @@ pub struct ListenerFlags {
     pub identity: Option<IdentityFiles>,
     pub self_signed: Option<SelfSigned>,
     pub trusted_ca: Option<NamedFile>,
-    /// The certificate with which a member connects to its peers, if it is not `identity`.
+    /// A separate certificate for outgoing connections to peers. If it is `None`, `identity` is used.
     pub connecting_identity: Option<IdentityFiles>,
     pub restrictions: RestrictionFlags,
 }
@@ -74,7 +74,7 @@ pub struct IdentityFiles {
     pub key: NamedFile,
 }
 
-/// A file, and the flag or variable that names it, for error messages.
+/// A file path together with the flag or variable that set it, so that error messages can name both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedFile {
     pub flag: String,

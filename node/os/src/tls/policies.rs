@@ -17,8 +17,8 @@ use x509_parser::{
 
 /// The first bytes of the OIDs of standard extensions. One more byte follows.
 const STANDARD: [u8; 2] = [0x55, 0x1d];
-/// The last OID bytes of the policy extensions: certificate policies, policy mappings, policy constraints, and the one
-/// that inhibits `ANY`.
+/// The last OID bytes of the policy extensions: `certificatePolicies`, `policyMappings`, `policyConstraints` and
+/// `inhibitAnyPolicy`.
 const ABOUT_POLICIES: [u8; 4] = [32, 33, 36, 54];
 /// The last OID bytes of the extensions that webpki knows: key usage, alternative names, basic constraints, name
 /// constraints, revocation lists, and extended key usage.
@@ -52,7 +52,8 @@ pub fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     CertificateDer::from(changed)
 }
 
-/// Returns the offset of the byte that marks the extension with this value as critical.
+/// Returns the offset of an extension's `critical` flag in the DER bytes of `certificate`, or `None` if the flag is not
+/// set. `value` is the extension's value, and must be a subslice of `certificate`.
 fn critical_mark(certificate: &[u8], value: &[u8]) -> Option<usize> {
     let start = value.as_ptr() as usize - certificate.as_ptr() as usize;
     // The extension's value is a DER string, so a tag and a length lie between the critical flag and the value's bytes.
@@ -74,8 +75,8 @@ pub struct OfOriginals<'a> {
     pub originals: &'a Originals,
 }
 
-/// The signed parts of the certificates that [`readable`] has changed, each paired with the signed part of its
-/// original.
+/// One `[changed, original]` pair for each certificate that [`readable`] has changed. Both hold only the signed part of
+/// the certificate (`tbsCertificate`).
 #[derive(Debug)]
 pub struct Originals(Vec<[Vec<u8>; 2]>);
 
@@ -115,8 +116,8 @@ const ANY: Policy<'static> = &[0x55, 0x1d, 0x20, 0];
 struct Statement<'a> {
     is_self_issued: bool,
     policies: BTreeSet<Policy<'a>>,
-    /// The policy mappings. Each pairs a policy of the issuer with the policy that stands for it in the certificates
-    /// below.
+    /// The policy mappings, as `(issuer's policy, subject's policy)`. The second replaces the first further down the
+    /// chain.
     mappings: Vec<(Policy<'a>, Policy<'a>)>,
     /// The number of further certificates after which a policy is required.
     needs_policy: Option<usize>,

@@ -32,13 +32,13 @@ const WEAK: [&str; 17] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Protocol {
     pub versions: Vec<ProtocolVersion>,
-    /// Suites of TLS 1.2. As in Go, those of TLS 1.3 cannot be chosen.
+    /// The allowed cipher suites for TLS 1.2. As in Go, the TLS 1.3 suites are not configurable.
     pub suites: Vec<CipherSuite>,
 }
 
 impl Protocol {
     /// Parses the values of `--tls-min-version`, `--tls-max-version` and `--cipher-suites`. Also returns the names of
-    /// the requested suites that are left out.
+    /// any requested suites that detcd omits as weak.
     pub fn parse(min: &str, max: &str, suites: &str) -> Result<(Protocol, Vec<String>)> {
         let version = |text: &str, default| match text {
             "" => Ok(default),

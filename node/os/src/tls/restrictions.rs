@@ -96,7 +96,8 @@ impl Restrictions {
     fn check_names(&self, certificate: &CertificateDer<'_>) -> result::Result<(), Error> {
         let Restrictions { common_names, hosts, .. } = self;
         let common_name = common_name(certificate);
-        // A certificate of version 1 has no host names.
+        // webpki cannot parse an X.509 version 1 certificate. That is harmless here, because it has no host names to
+        // match.
         let readable = policies::readable(certificate);
         let parsed = EndEntityCert::try_from(&readable).ok();
         let is_for = |host: &String| {

@@ -68,7 +68,7 @@ impl Verifier {
         Ok(Arc::new(Verifier { trusted, subjects, restrictions, provider: provider.clone() }))
     }
 
-    /// Returns a verifier for the CAs of a machine. CAs that cannot be used are left out.
+    /// Creates a verifier from the system's trusted CAs, skipping any that cannot be used.
     pub fn of_usable(
         mut trusted: Vec<CertificateDer<'static>>,
         provider: &Arc<CryptoProvider>,
@@ -128,7 +128,7 @@ impl Verifier {
         self.restrictions.check(certificate, intermediates)
     }
 
-    /// Lets webpki find a chain from a trusted CA, and check it.
+    /// Uses webpki to build and check a chain from the certificate to a trusted CA.
     fn verify_chain(
         &self,
         certificate: &CertificateDer<'_>,
@@ -173,7 +173,9 @@ impl Verifier {
             && is_signature(&ca, algorithms, signed, signature)
     }
 
-    /// Checks that the other side has the key of its certificate. `by_webpki` is webpki's result for the same check.
+    /// Verifies the handshake signature, which proves that the other side has its certificate's private key.
+    /// `by_webpki` is webpki's result for this check. It is returned unchanged, unless webpki does not support this
+    /// kind of certificate.
     fn verify_signature(
         &self,
         message: &[u8],
@@ -215,8 +217,8 @@ fn lacks_policies() -> Error {
     rejected("a CA demands certificate policies, and the chain has none that hold".to_owned())
 }
 
-/// Converts a webpki error as rustls does, because the kind of error decides which alert tells the other side the
-/// reason.
+/// Converts a webpki error to a rustls error with the same mapping that rustls uses. The mapping matters, because it
+/// decides which TLS alert the other side receives.
 fn as_rustls_does(error: webpki::Error) -> Error {
     use webpki::Error as Webpki;
     let error = match error {

@@ -26,7 +26,7 @@ const OTHER_VARIABLES: [&str; 3] = ["API", "WATCH_KEY", "WATCH_RANGE_END"];
 pub struct Args {
     /// The tool's name as the user typed it.
     pub program: &'static str,
-    /// The commands from the tool down to the chosen command, such as `etcdctl`, `member` and `add`.
+    /// The path to the chosen subcommand, starting with the tool itself: for example `[etcdctl, member, add]`.
     pub path: Vec<&'static Command>,
     /// The arguments of the command.
     pub words: Vec<Bytes>,
@@ -57,8 +57,8 @@ impl Args {
         Ok(args)
     }
 
-    /// Finds the command that a command line names. Returns an `Args` that has only the command, and the remaining
-    /// words of the line, which are the command's flags and arguments.
+    /// Finds the subcommand that a command line names. Returns an `Args` in which only the command is filled in,
+    /// together with the flags and arguments that remain to be parsed.
     pub fn find_command<'a>(
         tool: &'static Command,
         program: &'static str,

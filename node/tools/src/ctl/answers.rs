@@ -1,4 +1,4 @@
-//! The parts that the answers of several commands have in common.
+//! Helpers that several commands use to print responses.
 use detcd_node::proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
 
 use super::calls::Response;
@@ -38,7 +38,7 @@ pub fn header(text: &mut Text, header: ResponseHeader) {
     text.field("RaftTerm", header.raft_term);
 }
 
-/// Writes the id of a member or a cluster as a field.
+/// Writes a member or cluster id in the `fields` output format, in hexadecimal if `text.hex` is set.
 pub fn id(text: &mut Text, name: &str, id: u64) {
     text.field(name, if text.hex { format!("{id:x}") } else { id.to_string() });
 }
@@ -56,7 +56,7 @@ pub fn key_and_value(text: &mut Text, kv: &KeyValue) {
     text.data(&kv.value);
 }
 
-/// Writes the fields of a key. Each field's name begins with `prefix`.
+/// Writes a key, its value and its metadata in the `fields` output format. `prefix` is prepended to each field name.
 pub fn key_fields(text: &mut Text, prefix: &str, kv: &KeyValue) {
     text.quoted(&format!("{prefix}Key"), &kv.key);
     text.field(&format!("{prefix}CreateRevision"), kv.create_revision);

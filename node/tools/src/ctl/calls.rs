@@ -2,7 +2,7 @@
 use detcd_node::proto::etcdserverpb as pb;
 use prost::Message;
 
-/// The retry policy for a request when it is unknown whether a member has carried it out.
+/// Says whether a request may be sent again when the outcome of the previous attempt is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
     Repeat,

@@ -28,7 +28,7 @@ impl Lines {
         Ok(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii().to_vec())
     }
 
-    /// Whether more text has arrived. It does not wait, because the input may stay open.
+    /// Returns whether more input is available right now. It does not block, because standard input may stay open.
     pub fn has_more(&self) -> bool {
         !self.0.buffer().trim_ascii().is_empty()
     }

@@ -143,7 +143,8 @@ impl Options {
 }
 
 impl Login {
-    /// Reads the flags about the log-in, whose names begin with `prefix`.
+    /// Reads the flags `user` and `password`, with `prefix` (such as `dest-`) prepended to their names. If a user is
+    /// given without a password, asks for the password with `prompt`.
     fn new(args: &Args, prefix: &str, prompt: &str) -> Result<Login> {
         let user = args.text(&format!("{prefix}user"));
         let password = args.text(&format!("{prefix}password"));
@@ -160,7 +161,7 @@ impl Login {
 }
 
 impl Tls {
-    /// Reads the flags about TLS, whose names begin with `prefix`.
+    /// Reads the TLS flags, with `prefix` (such as `dest-`) prepended to their names.
     fn new(args: &Args, prefix: &str, skips_verification: bool) -> Result<Tls> {
         let file = |name: &str| {
             let name = format!("{prefix}{name}");

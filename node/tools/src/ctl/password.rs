@@ -66,7 +66,8 @@ impl Hidden {
         // SAFETY: `tcgetattr` initialises `settings` if it returns 0.
         let before = unsafe { (libc::tcgetattr(0, settings.as_mut_ptr()) == 0).then(|| settings.assume_init()) }?;
         let mut hiding = before;
-        // Ctrl-C ends the line and sends no signal, because a signal would leave the terminal without its echo.
+        // Make Ctrl-C end the line instead of sending SIGINT, which would kill the process while echo is still turned
+        // off.
         hiding.c_lflag &= !(libc::ECHO | libc::ISIG);
         hiding.c_cc[libc::VEOL] = CONTROL_C;
         set(&hiding);

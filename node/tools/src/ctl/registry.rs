@@ -44,7 +44,8 @@ impl Registry {
         Ok(Registry { options, prefix: format!("/_etcd/registry/{}", token.trim_matches('/')) })
     }
 
-    /// Registers a member, and returns all members once they have registered. Like etcd, it waits without a limit.
+    /// Registers this member, and waits until all members have registered. As in etcd, there is no timeout. `own` and
+    /// the returned member list have the syntax of `--initial-cluster`.
     pub async fn join(&self, id: MemberId, own: &str) -> std::result::Result<String, String> {
         let mut logged = String::new();
         loop {
@@ -97,8 +98,8 @@ impl Registry {
     }
 }
 
-/// Decides whether an error is worth a retry: the registry's cluster may still be starting, but a wrong password stays
-/// wrong.
+/// Classifies an error from the registry. A failed authentication is final. Any other error is retried, because the
+/// registry's cluster may still be starting.
 fn failed(error: Error) -> Look {
     if error.text.contains("authentication failed") {
         return Look::Refused(format!("discovery: {}; check --discovery-user and --discovery-password", error.text));

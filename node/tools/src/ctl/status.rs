@@ -16,7 +16,7 @@ pub const MAY_HAVE_HAPPENED: &str = "the request may or may not have taken effec
 pub const USERS_CHANGED: &str = "etcdserver: revision of auth store is old";
 const NO_USER: &str = "etcdserver: user name is empty";
 
-/// The known errors that etcd's client prints together with their gRPC code, as it does for unknown errors.
+/// etcd's client normally prints a server error that it knows without the gRPC code. These errors are the exceptions.
 const WITH_CODE: [&str; 5] = [
     "etcdserver: invalid client api version",
     "etcdserver: watch canceled",

@@ -44,8 +44,8 @@ impl Requests {
 }
 
 impl<'a> Watcher<'a> {
-    /// Creates a watcher. `needs_leader` says what happens if the member has no leader, and so gets no events: if true
-    /// the watch ends, and if false it moves to another member.
+    /// Creates a watcher. A member that has no leader gets no events. In that case the watch ends if `needs_leader` is
+    /// true, and otherwise moves to another member.
     pub fn new(client: &'a Client, request: WatchCreateRequest, needs_leader: bool) -> Watcher<'a> {
         Watcher { client, request, needs_leader, answers: None, requests: Requests::default() }
     }

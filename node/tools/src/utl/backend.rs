@@ -40,7 +40,7 @@ pub struct Backend {
     pub has_hash: bool,
 }
 
-/// An item of a file. Items come in the file's order.
+/// The start of a bucket, or one of its rows, in a backend file. Items are read in file order.
 pub enum Item<'a> {
     Bucket(&'static str),
     Row { bucket: &'static str, key: &'a [u8], value: &'a [u8] },
@@ -72,7 +72,7 @@ impl Backend {
         Ok(backend)
     }
 
-    /// Checks the hash, if there is one.
+    /// Verifies the SHA-256 hash at the end of the file, if the file has one.
     pub fn check_hash(&self) -> Result<()> {
         if !self.bytes.is_multiple_of(SECTOR_BYTES) {
             return Err(self.damaged("its size is not that of a whole snapshot"));
@@ -163,7 +163,7 @@ impl Backend {
         Ok(())
     }
 
-    /// Calls `each` with the offset and the bytes of each chunk up to `end`.
+    /// Reads the first `end` bytes of the file in chunks, and calls `each(offset, bytes)` for every chunk.
     fn each_chunk(&self, end: u64, each: &mut dyn FnMut(u64, &mut [u8])) -> Result<()> {
         let mut progress = Progress::new("checking");
         for offset in (0..end).step_by(CHUNK_BYTES as usize) {

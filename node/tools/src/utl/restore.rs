@@ -294,7 +294,8 @@ impl Cluster {
     }
 }
 
-/// Adds a record without a key, which raises the revision. The member compacts at that revision when it starts.
+/// Raises the store's revision by `bump`, by adding an empty record at the new revision. Also schedules a compaction at
+/// that revision, which the member runs when it starts.
 fn bump_revision(rows: &mut Rows, bump: i64) -> Result<()> {
     let last = rows.bucket(KEY).last_key().and_then(|key| RowKey::parse(key).ok()).map(|(position, _)| position.main);
     // Also consider the compacted revision, because in older versions of etcd a compaction may have removed the record

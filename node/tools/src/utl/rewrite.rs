@@ -26,7 +26,7 @@ const OLDEST: MinorVersion = MinorVersion { major: 3, minor: 5 };
 /// upgrades a directory by itself.
 const NEWEST: MinorVersion = MinorVersion { major: 3, minor: 7 };
 
-/// The most bytes that the two meta pages can take, with the largest page size that machines have.
+/// An upper bound on the size of bbolt's two meta pages, assuming the largest page size of 64 KiB.
 const META_PAGES_BYTES_MAX: u64 = 2 << 16;
 
 const DATA_DIR: Flag = text("data-dir", "", "directory of a stopped member");

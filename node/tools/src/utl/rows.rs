@@ -16,7 +16,8 @@ use crate::{
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Rows in the order of their keys. Each is a single allocation, so that they need less memory than a member's records.
+/// The rows of one bucket, sorted by key. Each row is a single allocation, so it takes less memory than a record in a
+/// running member.
 #[derive(Default)]
 pub struct Bucket(Vec<StoredRow>);
 

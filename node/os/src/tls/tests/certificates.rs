@@ -6,7 +6,8 @@ use rcgen::{
 
 use super::*;
 
-/// Creates `NAME.pem` and `NAME-key.pem`, with changes to the usual parameters.
+/// Issues a certificate for 127.0.0.1, and writes `NAME.pem` and `NAME-key.pem`. `change` can adjust the parameters
+/// before signing.
 fn issue(ca: &TestCa, name: &str, key: &KeyPair, change: impl Fn(&mut CertificateParams)) -> IdentityFiles {
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     change(&mut params);

@@ -84,7 +84,7 @@ const NO_LIMITS: Bounds = Bounds { in_progress: 100, share: TEST_TIMEOUT, time: 
 async fn listen(tls: &Tls, role: ConnectionKind, bounds: Bounds) -> (Handshakes, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    // This leaves room for 32 peers.
+    // A limit of 512 open files allows 32 peer connections.
     let listener = ConnectionLimit::for_files(512).apply(role, Acceptor::Tcp(listener));
     (Handshakes::new(listener, tls, role, true, bounds).unwrap(), address)
 }
@@ -202,7 +202,8 @@ async fn only_peers_with_certificates_of_one_ca_connect() {
     rejected(anonymous.clone(), "CertificateRequired").await;
     anonymous.peer.trusted_ca = None;
     rejected(anonymous, "--peer-trusted-ca-file").await;
-    // This peer's certificate has another address. The server checks that only after the handshake.
+    // This peer's certificate does not list the address it connects from. The server checks that only after the
+    // handshake.
     rejected(ours.member("far", &["10.0.0.9"]), "").await;
     connect(load(&member), &address).await.unwrap();
 
@@ -246,7 +247,7 @@ async fn members_with_certificates_of_their_own_trust_everybody() {
     };
     let address = echo(&member("m1").unwrap(), ConnectionKind::Peer, NO_LIMITS).await;
     connect(member("m2").unwrap(), address).await.unwrap();
-    // The next start finds the files.
+    // After a restart, the member reuses the existing certificate.
     let read = || fs::read(dir.path().join("m1/cert.pem")).unwrap();
     let before = read();
     member("m1").unwrap();

@@ -34,7 +34,8 @@ fn with(mut params: CertificateParams, extensions: Extensions<'_>) -> Certificat
     params
 }
 
-/// Returns a member with a certificate of an intermediate CA. All three certificates have critical extensions.
+/// Builds a chain of a root CA, an intermediate CA and a member's certificate. The arguments are the critical
+/// extensions of each. Returns the root CA and the member's TLS flags.
 fn member(root: Extensions<'_>, intermediate: Extensions<'_>, own: Extensions<'_>) -> (TestCa, TlsFlags) {
     let ca = TestCa::with(with(CertificateParams::new([]).unwrap(), root), "root");
     let mut params = with(CertificateParams::new([]).unwrap(), intermediate);
@@ -83,7 +84,8 @@ async fn critical_extensions_are_accepted_if_go_accepts_them() {
     check(&[], &[], unknown, Some("UnhandledCriticalExtension")).await;
 }
 
-/// Only the critical mark may be changed for webpki. A certificate with any other change has no valid signature.
+/// The verifier clears the `critical` flag before it passes a certificate to webpki. Any other change to the
+/// certificate must still invalidate its signature.
 #[test]
 fn a_changed_certificate_with_policies_is_rejected() {
     let (ca, flags) = member(&[], &[], &[(POLICIES, OURS)]);

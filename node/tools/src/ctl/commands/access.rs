@@ -253,7 +253,7 @@ async fn revoke(args: &Args) -> Result<()> {
     change(args, &pb::AuthRoleRevokePermissionRequest { role: utf8(role)?, key, range_end }, &done).await
 }
 
-/// The start key and the range end of a permission.
+/// Returns the `(key, range_end)` of a permission, taking `--prefix` and `--from-key` into account.
 fn range(args: &Args, key: &Bytes, end: Option<&Bytes>) -> Result<(Bytes, Bytes)> {
     let wrong = |text| Err(Error::bad_arguments(text));
     match (end, args.switch("prefix"), args.switch("from-key")) {

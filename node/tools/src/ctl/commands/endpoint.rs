@@ -97,7 +97,8 @@ async fn ask<C: Call>(options: &Options, endpoint: &str, request: &C) -> Result<
     Client::new(options.only(endpoint)).await?.call(request).await
 }
 
-/// Asks all endpoints at once, and reports each error. Returns the answers, and the last error.
+/// Sends `request` to all endpoints concurrently, and prints a warning for each that fails. `what` names the requested
+/// information in that warning. Returns the successful `(endpoint, response)` pairs, and the last error if any.
 async fn ask_all<'a, C: Call>(
     options: &'a Options,
     request: &C,
@@ -118,7 +119,8 @@ async fn ask_all<'a, C: Call>(
     (answers, failure)
 }
 
-/// Lists the endpoints' answers. `name` is the JSON key for an answer.
+/// Formats `(endpoint, response)` pairs for the `json` and `fields` output formats. `name` is the JSON key under which
+/// each response appears.
 fn list<R: Response>(printer: Printer, answers: &[(&str, R)], name: &str, fields: fn(&mut Text, &str, &R)) -> Answer {
     let item = |(endpoint, answer): &(&str, R)| {
         json::object(&[("Endpoint", json::text(endpoint)), (name, answers::to_json(answer))])

@@ -242,7 +242,7 @@ fn no_key(args: &Args) -> Error {
     Error::bad_arguments(format!("{name} command needs one argument as key and an optional argument as range_end"))
 }
 
-/// The start key and the range end that the arguments name.
+/// Returns the `(key, range_end)` that the command line selects.
 fn range(args: &Args) -> Result<(Bytes, Bytes)> {
     let key = args.words.first().ok_or_else(|| no_key(args))?;
     args.exclusive("prefix", "from-key")?;

@@ -45,7 +45,8 @@ fn id(args: &Args, wrong: &str) -> Result<i64> {
     go::parse_int(&id, 16).map_err(|why| Error::bad_arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
 }
 
-/// Builds the answer of a lease command. Its JSON has the header's fields at the top level, among the others.
+/// Builds the output of a lease command. In JSON, the response header is flattened: its fields appear at the top level,
+/// before the fields in `json`.
 fn answer(
     printer: Printer,
     response: &impl Response,
@@ -148,8 +149,8 @@ async fn keep_alive(args: &Args) -> Result<()> {
     }
 }
 
-/// Keeps renewing a lease. Returns when the lease is gone, or when it may have expired because no member answered in
-/// time. The lease had `ttl` seconds left at the time `since`.
+/// Keeps renewing a lease that had `ttl` seconds left at the time `since`, and passes each renewal to `each`. Returns
+/// when the lease is gone, or when it may have expired because no member answered in time.
 pub async fn renew(
     client: &Client,
     id: i64,

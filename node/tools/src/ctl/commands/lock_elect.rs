@@ -56,7 +56,7 @@ struct Contender<'a> {
     ttl: i64,
     /// The command to run after winning. It may be empty.
     command: &'a [Bytes],
-    /// The names of the environment variables in which the command gets the key and the revision.
+    /// The names of the two environment variables that pass the winner's key and revision to `command`.
     variables: [&'static str; 2],
     /// The error message to report if the lease expires or is revoked.
     expired: &'static str,
@@ -140,7 +140,8 @@ impl Contender<'_> {
         held.and(released.map(drop))
     }
 
-    /// Waits until all older keys are gone. Returns this contender's own key, or `None` if that is gone too.
+    /// Waits until the keys of all contenders from before the revision `created` are deleted. Then reads this
+    /// contender's own `key`, and returns `None` if it has been deleted too.
     async fn wait_for_turn(&self, client: &Client, key: &Bytes, created: i64) -> Result<Option<RangeResponse>> {
         let (start, range_end) = key_range(self.name);
         let just_before = RangeRequest {

@@ -144,7 +144,8 @@ fn parse(args: &Args) -> Result<(WatchCreateRequest, Vec<Bytes>)> {
     Ok((request, command.to_vec()))
 }
 
-/// The range that the environment variables name: nothing, a key, or a key and a range end.
+/// Reads the range to watch from `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`. Returns `[]`, `[key]` or
+/// `[key, range_end]`.
 fn range_of_variables() -> Result<Vec<Bytes>> {
     let variable =
         |name| env::var_os(name).filter(|value| !value.is_empty()).map(|value| Bytes::from(value.into_vec()));
@@ -158,7 +159,8 @@ fn range_of_variables() -> Result<Vec<Bytes>> {
 }
 
 impl Job<'_> {
-    /// Starts the watch. Returns the reason if a member refuses it.
+    /// Starts the watch. Returns `Ok(None)` on success, and `Ok(Some(reason))` if the member refuses the watch. A
+    /// timeout is an `Err`.
     async fn begin(&mut self, client: &Client) -> Result<Option<Error>> {
         match self.watcher.begin(client.deadline()).await {
             Ok(()) => Ok(None),

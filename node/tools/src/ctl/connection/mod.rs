@@ -51,7 +51,7 @@ pub struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    /// Parses an endpoint. `has_tls` is the default for an endpoint whose scheme does not decide it.
+    /// Parses an endpoint. `has_tls` says whether to use TLS if the endpoint's scheme leaves that open.
     pub fn new(endpoint: &'a str, has_tls: bool) -> Place<'a> {
         let unix = |path: &'a str, has_tls| {
             let path = path.strip_prefix("//").unwrap_or(path);
@@ -197,8 +197,8 @@ impl AsyncWrite for Greeting {
     }
 }
 
-/// A codec that leaves the encoding to the caller, so that the code of a call is compiled once instead of for each
-/// method.
+/// A gRPC codec that passes bytes through unchanged. Callers encode the messages themselves, so that the generic call
+/// code is compiled once instead of once per method.
 struct Raw;
 
 impl Codec for Raw {

@@ -46,8 +46,8 @@ fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Interc
     if hosts.iter().any(|exception| exempts(exception, &host.to_lowercase(), ip, port)) {
         return None;
     }
-    // Give `Matcher` only the exceptions that are networks. It treats those as Go does, but differs for names and
-    // ports.
+    // Pass only the `NO_PROXY` entries that are IP networks to `Matcher`. It matches networks as Go does, but its rules
+    // for host names and ports differ.
     let host = ip.map_or_else(|| host.to_owned(), |ip| ip.to_string());
     let target = format!("https://{}", address(&host, port)).parse().ok()?;
     Matcher::builder().https(proxy.to_owned()).no(networks.join(",")).build().intercept(&target)
