@@ -18,7 +18,7 @@ use detcd_core::{
 pub struct BatchDisk {
     /// The durable state from which a member starts.
     pub durable: Recovered,
-    /// The batches that are not durable yet, each with the snapshot that it installs.
+    /// The batches that are not durable yet. If a batch installs a snapshot, the snapshot is stored beside it.
     pending: VecDeque<(Persist, Option<Snapshot>)>,
 }
 
@@ -28,7 +28,7 @@ image!(BatchDisk { durable, pending });
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Survivors {
     pub batches: u16,
-    /// The number of entries that survive from the first batch that is not kept as a whole.
+    /// The number of entries that survive from the next batch, which follows the batches that survive completely.
     pub entries: u16,
 }
 
@@ -59,7 +59,7 @@ impl BatchDisk {
         }
     }
 
-    /// Every outcome that a crash may have now, ordered from keeping the least to keeping the most.
+    /// Lists the possible outcomes of a crash at this moment, ordered from the least surviving data to the most.
     pub fn outcomes(&self) -> Vec<Survivors> {
         let mut outcomes = Vec::new();
         for (batches, (batch, snapshot)) in (0..).zip(&self.pending) {

@@ -52,7 +52,7 @@ pub struct FaultStats {
     /// The total number of effects. Each kind of fault defines what counts as an effect: kills, bytes held back,
     /// connections reset, and so on.
     pub effects: u64,
-    /// The reasons why planned faults were not injected, each with the number of such faults.
+    /// Counts the planned faults that were not injected, by the reason that prevented them.
     #[serde(default)]
     pub obstacles: BTreeMap<String, u64>,
 }
@@ -216,7 +216,8 @@ impl Injector {
         self.context.reconnect(links);
     }
 
-    /// Counts one more fault as planned. Returns its number among the faults with the same name.
+    /// Counts this fault as planned. Returns how many faults with its name have been planned so far, including this
+    /// one.
     fn plan(&self, planned: &PlannedFault) -> u64 {
         let (name, kind) = (planned.id.name.clone(), planned.fault.kind().to_owned());
         let mut all = self.fault_stats.lock();
@@ -264,7 +265,7 @@ impl Injector {
         incomplete
     }
 
-    /// Injects the faults that last until `end`, when the run is over.
+    /// Injects the permanent faults (see [`Schedule::lasting`]). They stay active until `end`, the end of the run.
     pub(crate) fn inject_lasting(&self, end: Duration) {
         let now = self.context.time.now();
         for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
@@ -448,7 +449,8 @@ impl Injector {
         name
     }
 
-    /// Records that the fault begins (`change` is 1) or ceases (-1) to affect its targets.
+    /// Updates the counts in `state` that track what the active faults affect. `change` is 1 when the fault begins, and
+    /// -1 when it ends.
     fn affect(&self, planned: &PlannedFault, targets: &[NodeNumber], state: &mut State, change: i32) {
         let properties = planned.fault.properties();
         if properties.is_harmless {

@@ -58,8 +58,8 @@ pub struct Plan {
     pub bug: Option<InjectedBug>,
     /// A file that gets a line for every event in the run's hash.
     pub trace: Option<PathBuf>,
-    /// If this run repeats an earlier run of the plan, the fingerprints of the earlier run's system calls. This run's
-    /// system calls are compared with them.
+    /// Set if this run repeats an earlier run. Holds the fingerprints of the earlier run's system calls, with which
+    /// this run's system calls are compared.
     pub repeats: Option<Fingerprints>,
     pub fork: Option<Fork>,
     pub recording: Recording,
@@ -97,7 +97,8 @@ pub enum Recording {
 #[derive(Debug, Clone)]
 pub struct Fork {
     pub at: Duration,
-    /// The ids of faults that end at the fork, or are no longer injected after it.
+    /// The ids of the faults that the forked run leaves out. An active fault ends at the fork, and a later one is never
+    /// injected.
     pub without: Vec<String>,
     /// The seed for message latencies after the fork. With 0, the latencies are those of the original run, until
     /// leaving out a fault changes them.
@@ -127,7 +128,8 @@ impl Plan {
         self.program.is_some() || !self.scenario.programs.is_empty()
     }
 
-    /// Returns what wraps each node's replica: the flight recorder, the check of previews, and the injected bug.
+    /// Returns a function that wraps a node's replica in a `PreviewCheck`. It also adds a flight recorder and an
+    /// injected bug, if the plan has them.
     pub fn wrap(&self) -> Wrap {
         let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
         Arc::new(move |node, replica| match recorded_bytes {
@@ -189,7 +191,8 @@ impl Run {
     }
 }
 
-/// The state that the simulation's thread shares, so that it is available even if the thread does not end.
+/// The results that the simulation's thread shares with its caller, so that they can be reported even if the thread
+/// hangs.
 #[derive(Default)]
 pub struct Shared {
     pub recorder: Option<Recorder>,
@@ -213,7 +216,7 @@ pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     }
 }
 
-/// Like [`run`], but with a custom simulation of the plan.
+/// Like [`run`], but the caller supplies the function that simulates the plan.
 pub fn execute<F: Future<Output = ()>>(
     plan: &Plan,
     progress: &dyn Fn(Duration),
@@ -352,7 +355,8 @@ pub fn programs(plan: &Plan, net: &SimNet, recorder: &Recorder) -> (Programs, Cl
     Programs::new(net.clone(), recorder.clone(), Seed(plan.seed), settings)
 }
 
-/// Waits until the phases are over, or until a program ends the run early.
+/// Waits until `phases` completes or a program ends the run early. Then stops the programs, and stores their verdicts
+/// and any failure in `shared`.
 pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()>, shared: &Mutex<Shared>) {
     select(pin!(programs.log().stopped()), pin!(phases)).await;
     programs.finish();

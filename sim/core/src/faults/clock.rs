@@ -46,7 +46,7 @@ impl Fault for ClockDrift {
         Some(Effect::Drift { ppm: self.ppm.min })
     }
 
-    /// Returns how many of the clocks were read during the fault.
+    /// Makes the targets' clocks drift. Returns how many of these clocks were read during the fault.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let ppm = self.ppm.number() as i32;
         injection.distort_clocks(|clock| clock.add_drift(ppm), |clock| clock.add_drift(-ppm), SimClock::reads).await
@@ -77,7 +77,7 @@ impl Fault for ClockJump {
         Properties::OF_ANY_MACHINE
     }
 
-    /// Returns how many of the clocks were asked for wall time during the fault.
+    /// Makes the targets' wall clocks jump. Returns how many of these clocks were read during the fault.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let ms = self.ms.number();
         injection.distort_clocks(|clock| clock.jump_wall(ms), |clock| clock.jump_wall(-ms), SimClock::wall_reads).await

@@ -41,21 +41,23 @@ pub struct Context {
 pub struct State {
     /// The names of the active faults.
     pub active: BTreeSet<Text>,
-    /// The nodes that contribute nothing to the cluster, each with the number of faults that disable it.
+    /// For each disabled node, the number of active faults that disable it. A disabled node contributes nothing to the
+    /// cluster.
     pub disabled: BTreeMap<NodeNumber, u32>,
-    /// Nodes that a fault affects in any way, each with the number of such faults. Nodes that are only separated by a
-    /// partition are not included.
+    /// For each node, the number of active faults that affect it in any way. Partitions that only separate nodes from
+    /// each other are counted in `divided` instead.
     pub affected: BTreeMap<NodeNumber, u32>,
-    /// Links between nodes that a partition cuts, each with the number of partitions that do.
+    /// For each cut link between two nodes, the number of active partitions that cut it.
     pub divided: BTreeMap<(NodeNumber, NodeNumber), u32>,
-    /// The number of faults in which an operator changes the cluster.
+    /// The number of active faults in which an operator changes the membership or the leader.
     pub reconfigurations: u32,
-    /// The links that are cut, as (from, to), each with the number of faults that cut it.
+    /// For each cut link `(from, to)`, the number of faults that cut it.
     pub cuts: BTreeMap<(IpAddr, IpAddr), u32>,
     /// The machines on which a fault is currently adding, removing or replacing the member. No other fault may change
     /// the member on such a machine.
     pub moving: BTreeSet<NodeNumber>,
-    /// Machines whose disk no member can use any more. A new member on an empty disk is to replace the old one.
+    /// Machines whose disk has become unusable. The member on such a machine must be replaced by a new member with an
+    /// empty disk.
     pub unusable: BTreeSet<NodeNumber>,
     /// Machines whose disk was damaged, but whose member has not noticed so far.
     pub undetected: BTreeSet<NodeNumber>,
@@ -76,7 +78,7 @@ pub struct Injected {
     pub name: Text,
     pub targets: Vec<NodeNumber>,
     pub began_at: Duration,
-    /// The time at which the fault ended, and the number of effects that it had.
+    /// Once the fault has ended, `(end time, number of effects)`.
     pub ended: Option<(Duration, u64)>,
 }
 

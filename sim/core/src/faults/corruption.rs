@@ -76,7 +76,7 @@ impl Fault for BitRot {
         DESTRUCTIVE
     }
 
-    /// Returns how many sectors have a flipped bit.
+    /// Flips bits on the target's disk while its machine is off. Returns the number of damaged sectors.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let rot = disk::BitRot { paths: Paths::under(self.files), sectors: self.sectors.number() as u64, bits: 1 };
         let (disk, mut rotted) = (injection.context.disk(injection.target()), 0);
@@ -112,7 +112,7 @@ impl Fault for LatentSectorErrors {
         DESTRUCTIVE
     }
 
-    /// Returns how many sectors became unreadable.
+    /// Makes random sectors of the target's disk unreadable, and returns their number.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut rng = injection.seed.child("latent_sector_errors", 0).rng();
         let (disk, mut broken) = (injection.context.disk(injection.target()), 0);
@@ -141,7 +141,7 @@ impl Fault for MisdirectedWrite {
         DESTRUCTIVE
     }
 
-    /// Returns how many writes were misdirected.
+    /// Makes a write to the WAL land in the wrong place on the disk. Returns how many writes were misdirected.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut rng = injection.seed.child("misdirected_write", 0).rng();
         let (disk, mut misdirected) = (injection.context.disk(injection.target()), 0);
@@ -228,8 +228,9 @@ impl Injection<'_> {
         cluster.forbid_exit(target, NOTICED);
     }
 
-    /// Switches the machine off, changes its disk and starts it again. If the member notices the damage and stops, a
-    /// new member replaces it. If it does not notice in time, it may still stop until all faults are over.
+    /// Switches the machine off, calls `change` to alter its disk, and starts it again. If the member notices the
+    /// damage and exits, a new member replaces it. If it does not notice in time, it remains allowed to exit until all
+    /// faults are over.
     pub async fn change_disk_while_off(&self, damage: Damage, change: impl FnOnce()) {
         let (Context { cluster, recorder, time, state, .. }, target) = (self.context, self.target());
         self.context.forget_damage(target);

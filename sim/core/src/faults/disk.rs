@@ -80,7 +80,7 @@ impl Fault for SlowFsync {
         Some(if self.stalled { Effect::Stall } else { Effect::SlowSync(millis(self.extra_ms)) })
     }
 
-    /// Returns how many operations were slowed down or stalled.
+    /// Stalls the targets' disks, or slows down their fsyncs. Returns how many operations were affected.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let disks: Vec<_> = injection.targets.iter().map(|target| injection.context.disk(*target)).collect();
         if self.stalled {
@@ -242,9 +242,10 @@ impl Fault for DiskFull {
 }
 
 impl Injection<'_> {
-    /// Makes disks fail until the fault ends, and then restarts the processes that exited because of it. Returns how
-    /// many operations failed. A running member must survive errors in writing its checkpoints, because the WAL has the
-    /// same data.
+    /// Makes the targets' disks fail until the fault ends, and then restarts the processes that have exited. `arm`
+    /// installs the failure on one disk. Returns how many operations failed.
+    ///
+    /// A running member is not allowed to exit because it cannot write a checkpoint, since the WAL has the same data.
     async fn fail_until_end(&self, files: Files, arm: impl Fn(&SimDisk) -> u64) -> u64 {
         let cluster = &self.context.cluster;
         let allowed = if files == SNAPSHOTS { &DISK_EXITS[..2] } else { &DISK_EXITS[..] };

@@ -18,7 +18,8 @@ pub const REQUIRED: Span = Span { min: 1, max: 0 };
 pub enum FaultFields<'a, 'f> {
     /// Reads the field from a scenario, or describes it for the JSON Schema. The field's current value is the default.
     Read(&'a mut Fields<'f>),
-    /// Replaces a range with a random number from it. Each number has its own seed, and `drawn` counts them.
+    /// Replaces a range with a random number from that range. `drawn` counts the numbers chosen so far, so that each
+    /// gets its own seed.
     Draw { seed: Seed, drawn: u64 },
     /// Lists the field as it appears in a scenario file.
     List(Vec<(&'static str, Value)>),

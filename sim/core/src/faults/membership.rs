@@ -80,8 +80,9 @@ impl Fault for ReplaceMember {
         (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
     }
 
-    /// Returns the number of effects. Replacing the member counts as one. With `keep_data`, it counts as another if the
-    /// removed member refuses to run when it is restarted with its old data.
+    /// Removes the target's member, and adds a new one on the same machine. Returns the number of effects. The
+    /// replacement counts as one effect. With `keep_data`, the removed member is first restarted on its old data, and
+    /// its refusal to run counts as another.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -141,7 +142,7 @@ impl Fault for AddMember {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the member was added.
+    /// Adds a member on a spare machine, and later removes it again. Returns 1 if the member was added.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -156,7 +157,7 @@ impl Fault for AddMember {
     }
 }
 
-/// The operator forgets to start the new member. The others must go on without it.
+/// The operator adds a member, but forgets to start it. The other members must keep working without it.
 #[derive(Debug, Clone)]
 struct AddWithoutStart {
     learner: bool,
@@ -182,7 +183,7 @@ impl Fault for AddWithoutStart {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the member was added.
+    /// Adds a member without starting it, and later removes it again. Returns 1 if the member was added.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let removal_time = context.time.now() + injection.time_left() * 3 / 4;
@@ -218,8 +219,9 @@ impl Fault for AddWithFlagsOfNewCluster {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the new member refused to create a new cluster. Creating one is a violation if the member that
-    /// handled the addition was reachable, because the new member could then have learned of the existing cluster.
+    /// Adds a member, and starts it with the flags for bootstrapping a new cluster. Returns 1 if it refuses to
+    /// bootstrap. Bootstrapping is a violation if the member that handled the addition was reachable, because the new
+    /// member could then have learned of the existing cluster.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -347,7 +349,8 @@ impl Fault for UnknownAddress {
         Properties { targets: Targets::OneNode, moves_members: true, ..Properties::NONE }
     }
 
-    /// Returns 1 if the member kept running until the end of the fault, at a peer URL that the cluster does not know.
+    /// Restarts the member at a peer URL that the cluster does not know, and moves it back when the fault ends. Returns
+    /// 1 if the member was still running at that point.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (cluster, target) = (&injection.context.cluster, injection.target());
         if !injection.wait_for_data().await {
@@ -411,7 +414,7 @@ impl Fault for RivalOperators {
         Properties { targets: Targets::OneNode, changes_membership: true, reconfigures: true, ..Properties::NONE }
     }
 
-    /// Returns how many changes were made.
+    /// Repeatedly asks all running members at once to update their own peer URLs. Returns how many updates succeeded.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, mut round, mut changes) = (injection.context, 0, 0);
         while !injection.time_left().is_zero() {
@@ -485,7 +488,8 @@ impl Fault for TransferLeadership {
         Some(Effect::Transfer)
     }
 
-    /// Returns 1 if the leader reports that it has transferred its leadership.
+    /// Asks the leader to transfer its leadership to the target, and retries until the fault ends. Returns 1 if the
+    /// leader reports success.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let to = context.cluster.member(target);
@@ -531,8 +535,9 @@ impl Fault for RefusedRemoval {
         }
     }
 
-    /// Returns how often the removal was rejected because it would leave no quorum. If the member is removed, the run
-    /// ends with a violation.
+    /// Stops as many other voters as the quorum allows, and then repeatedly asks to remove the target. Returns how
+    /// often the removal was rejected because it would leave no quorum. If such a removal is accepted, the run ends
+    /// with a violation.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let member = context.cluster.member(target);
@@ -552,7 +557,7 @@ impl Fault for RefusedRemoval {
                     Ok(peers) if context.needs(target) => {
                         panic!("{target} was removed, although no quorum is left then: {peers:?}")
                     }
-                    // The stopped members have come back in the meantime.
+                    // The removal was safe, because the stopped members have come back in the meantime.
                     Ok(_) => {
                         may_be_removed = true;
                         break;
@@ -574,7 +579,7 @@ impl Fault for RefusedRemoval {
 }
 
 impl Context {
-    /// Whether no quorum would be left after the removal of this member.
+    /// Whether removing this member would leave too few working voters for a quorum.
     fn needs(&self, target: NodeNumber) -> bool {
         let others = self.voters().into_iter().filter(|voter| *voter != target);
         let (working, all) = (others.clone().filter(|voter| self.is_working_machine(*voter)).count(), others.count());

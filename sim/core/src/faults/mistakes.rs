@@ -27,8 +27,8 @@ impl Fault for Reprovision {
         DESTRUCTIVE
     }
 
-    /// Returns 1 if the disk was erased. A member that joined after the bootstrap is skipped, because with its flags an
-    /// empty disk would make it ask to join again.
+    /// Erases the target's disk, and returns 1. If the member joined after the bootstrap, does nothing and returns 0,
+    /// because on an empty disk that member's flags would make it ask to join again.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (cluster, target) = (&injection.context.cluster, injection.target());
         if !cluster.has_initial_flags(target) {
@@ -58,7 +58,8 @@ impl Fault for ForeignDirectory {
         DESTRUCTIVE
     }
 
-    /// Returns 1 if there was another member to copy from.
+    /// Overwrites the target's disk with a copy of another working member's disk. Returns 1, or 0 if there is no such
+    /// member.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let mut others = context.cluster.numbers().filter(|number| *number != target && context.works(*number));

@@ -64,7 +64,8 @@ impl Fault for Partition {
         (!self.cut.links.clients()).then_some(Effect::Cut)
     }
 
-    /// Returns how many bytes, acknowledgements and connection attempts were held back.
+    /// Cuts the links until the fault ends. Returns how many bytes, acknowledgements and connection attempts were held
+    /// back.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let links = injection.links_of(self.cut);
         let before = injection.sum(&links, |stats| stats.held_back);
@@ -112,7 +113,8 @@ impl Fault for Flapping {
         false
     }
 
-    /// Returns how many bytes, acknowledgements and connection attempts were held back.
+    /// Alternately cuts and restores the links. Returns how many bytes, acknowledgements and connection attempts were
+    /// held back.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (links, time) = (injection.links_of(self.cut), &injection.context.time);
         let before = injection.sum(&links, |stats| stats.held_back);
@@ -152,7 +154,7 @@ impl Fault for ResetConnections {
         Properties::OF_ANY_MACHINE
     }
 
-    /// Returns how many connections were reset.
+    /// Periodically resets the targets' connections. Returns how many were reset.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let net = &injection.context.cluster.net;
         injection.repeat(self.links, self.period_ms.millis(), |a, b| net.reset_connections(a, b)).await
@@ -187,7 +189,7 @@ impl Fault for HalfOpen {
         Properties::OF_ANY_MACHINE
     }
 
-    /// Returns how many connections failed.
+    /// Periodically makes the targets' connections half-open. Returns how many connections failed.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let net = &injection.context.cluster.net;
         injection.repeat(self.links, self.period_ms.millis(), |a, b| net.half_open(a, b)).await
@@ -224,7 +226,7 @@ impl Fault for Latency {
         (!self.links.clients()).then_some(Effect::Latency(millis(self.extra_ms)))
     }
 
-    /// Returns how many segments were delayed.
+    /// Adds latency to the targets' links. Returns how many TCP segments were delayed.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (net, links) = (&injection.context.cluster.net, in_both_directions(injection.pairs(self.links)));
         let (extra, before) = (self.extra_ms.millis(), injection.sum(&links, |stats| stats.delayed));
@@ -266,7 +268,7 @@ impl Fault for Loss {
         (!self.links.clients()).then_some(Effect::Loss { ppm: self.ppm.min as u32 })
     }
 
-    /// Returns how many segments were lost.
+    /// Adds packet loss to the targets' links. Returns how many TCP segments were lost.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (net, links) = (&injection.context.cluster.net, in_both_directions(injection.pairs(self.links)));
         let (ppm, before) = (self.ppm.number() as u32, injection.sum(&links, |stats| stats.lost));
@@ -291,7 +293,7 @@ impl Fault for SnapshotCorruption {
          than 16 KiB."
     }
 
-    /// Returns how many bits flipped.
+    /// Corrupts snapshots on their way to the targets. Returns how many bits were flipped.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (net, pairs) = (&injection.context.cluster.net, injection.pairs(Links::Nodes));
         let links: Vec<_> = pairs.into_iter().map(|(target, other)| (other, target)).collect();
@@ -327,7 +329,7 @@ impl Context {
 }
 
 impl Injection<'_> {
-    /// The links that are to be cut.
+    /// Returns the links that `cut` severs when it is applied to this fault's targets.
     fn links_of(&self, cut: Cut) -> Vec<Link> {
         let between_nodes = cut.between_nodes(self.targets, self.context.cluster.nodes.len(), self.order);
         let mut links: Vec<_> = between_nodes.iter().map(|(from, to)| (node_ip(from.0), node_ip(to.0))).collect();

@@ -73,8 +73,8 @@ impl Cut {
         self.links.fields(fields);
     }
 
-    /// The links between nodes that are cut, each as (from, to). `order` decides which side each of the other nodes is
-    /// on.
+    /// Returns a `(from, to)` pair for each link to cut between nodes. `order` assigns the nodes other than the target
+    /// to the sides of the partition.
     pub fn between_nodes(self, targets: &[NodeNumber], nodes: usize, order: Order) -> Vec<(NodeNumber, NodeNumber)> {
         if !self.links.nodes() {
             return Vec::new();
@@ -116,7 +116,8 @@ impl Shape {
         matches!(self, Shape::Isolate | Shape::OneWayIn | Shape::OneWayOut)
     }
 
-    /// The links that the shape cuts, each as (from, to). The other nodes are assigned to sides in the order given.
+    /// Returns a `(from, to)` pair for each link that this shape cuts. `others` are assigned to the sides of the
+    /// partition in the order given.
     pub fn cuts<T: Copy>(self, target: T, others: &[T]) -> Vec<(T, T)> {
         let nodes = others.len() + 1;
         match self {
@@ -143,7 +144,7 @@ impl Shape {
     }
 }
 
-/// Every link from the left to the right, and back.
+/// Returns the links between each machine in `left` and each machine in `right`, in both directions.
 fn both_ways<T: Copy>(left: &[T], right: &[T]) -> Vec<(T, T)> {
     left.iter().flat_map(|&a| right.iter().flat_map(move |&b| [(a, b), (b, a)])).collect()
 }

@@ -177,7 +177,7 @@ impl Fault for Stop {
         Some(Effect::Stop)
     }
 
-    /// Returns how many processes ended in time.
+    /// Asks the target processes to shut down gracefully. Returns how many of them exited before the fault ended.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(pattern) = &self.process {
             let Some(process) = injection.choose_process(pattern) else { return 0 };
@@ -247,7 +247,7 @@ impl Fault for Pause {
         Some(Effect::Pause)
     }
 
-    /// Returns the number of processes that stayed paused until the fault ended.
+    /// Pauses the target processes. Returns how many of them stayed paused until the fault ended.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(pattern) = &self.process {
             let Some(process) = injection.choose_process(pattern) else { return 0 };
@@ -282,8 +282,8 @@ impl Injection<'_> {
         Some(matching.swap_remove(place as usize))
     }
 
-    /// Stops the processes, and restarts them when the fault ends. No other fault starts them before that. `stop`
-    /// returns whether there was a process. Returns how many were stopped.
+    /// Calls `stop` for each target, and restarts the targets when the fault ends. No other fault can restart them
+    /// earlier. `stop` must return whether the target had a running process. Returns how many processes were stopped.
     async fn stop_until_end(&self, stop: impl Fn(NodeNumber) -> bool) -> u64 {
         let cluster = &self.context.cluster;
         let stopped = self.targets.iter().filter(|target| {

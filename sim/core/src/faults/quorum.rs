@@ -29,8 +29,8 @@ pub fn quorum_remains(
     voters.iter().any(|&a| voters.iter().filter(|&&b| connected(a, b)).count() >= majority(voters.len()))
 }
 
-/// The largest set of nodes in which no partition separates any two. Empty if this set does not include a majority of
-/// the voters.
+/// Finds the largest group of `unaffected` nodes that no partition separates from each other. Returns an empty list if
+/// that group does not include a majority of the voters.
 pub fn healthy(
     voters: &[NodeNumber],
     unaffected: &[NodeNumber],

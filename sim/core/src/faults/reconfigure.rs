@@ -10,8 +10,6 @@ use detcd_world::addresses::peer_url;
 use super::context::Context;
 use crate::monitor::target::Order;
 
-// All times are in election timeouts.
-
 /// The number of times per election timeout that a change is attempted.
 const ATTEMPTS: u32 = 5;
 /// The time that a removed member gets to learn of its removal and to shut down, in election timeouts. Afterwards its
@@ -95,7 +93,8 @@ impl Context {
         None
     }
 
-    /// The deadline for completing a change that has begun.
+    /// Returns the deadline for completing a change that has already begun. This is `end`, extended if necessary to
+    /// leave `REPAIR` election timeouts from now, but not past the time at which all faults end.
     pub fn end_of_repair(&self, end: Duration) -> Duration {
         end.max((self.time.now() + REPAIR * self.election).min(self.end))
     }
@@ -109,7 +108,8 @@ impl Context {
         self.sleep(self.election / ATTEMPTS).await;
     }
 
-    /// The member to ask in this attempt. The running members take turns, apart from `except`.
+    /// Picks the node to ask in this attempt. Successive attempts rotate through the running members, and skip the
+    /// member with the id `except`.
     pub fn next_member(&self, order: Order, attempt: usize, except: Option<u64>) -> Option<NodeNumber> {
         let mut others = self.running_members();
         others.retain(|number| Some(self.cluster.member(*number)) != except);

@@ -39,7 +39,8 @@ impl Fault for Repair {
         Properties { targets: Targets::OneNode, disables_target: true, ..Properties::NONE }
     }
 
-    /// Returns 1 if the member has started again.
+    /// Orders a repair of the target, and waits for it. Returns 1 if the order was accepted and the member has
+    /// restarted.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let (cluster, incarnation) = (&context.cluster, context.cluster.incarnation(target));

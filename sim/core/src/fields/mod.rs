@@ -55,7 +55,7 @@ impl Span {
         self.min
     }
 
-    /// The number as a time, in milliseconds.
+    /// Interprets the span's only number as milliseconds.
     pub(crate) fn millis(self) -> Duration {
         Duration::from_millis(self.number() as u64)
     }
@@ -101,7 +101,7 @@ impl<'a> Source<'a> {
 
     pub fn note(&self, at: Range<usize>, field: String, found: Option<String>, expected: String) {
         let mut mistakes = self.mistakes.borrow_mut();
-        // The number is limited, because finding the lines of all mistakes in a large file would take very long.
+        // Only the first mistakes are kept, because finding the line numbers of all would be slow in a large file.
         if mistakes.len() < MISTAKES_MAX {
             let line = self.text[..at.start].matches('\n').count() + 1;
             mistakes.push(Mistake { at: at.start, line, field, found, expected });
@@ -113,8 +113,8 @@ impl<'a> Source<'a> {
         self.mistakes.borrow_mut().retain(|mistake| !(is_it(mistake) && mistake.expected.starts_with("missing")));
     }
 
-    /// Explains top-level fields that have ended up inside a table, because in TOML a field at the end of a file
-    /// belongs to the last table. `top` are the names of the top-level fields.
+    /// Improves the error message for a top-level field that was written inside a table. This happens easily, because
+    /// in TOML a field at the end of a file belongs to the last table. `top` lists the names of the top-level fields.
     fn explain_misplaced(&self, top: &[&str]) {
         for mistake in self.mistakes.borrow_mut().iter_mut().filter(|mistake| mistake.expected.starts_with(UNKNOWN)) {
             if mistake.field.rsplit_once('.').is_some_and(|(_, name)| top.contains(&name)) {
@@ -186,7 +186,7 @@ impl Form {
         }
     }
 
-    /// The error message for a value of another form.
+    /// Returns the error message for a `value` that this form does not allow.
     fn problem(&self, value: &DeValue) -> String {
         let found = value.as_str().unwrap_or_default();
         match self {
@@ -281,7 +281,7 @@ impl<'a> Fields<'a> {
         Fields { source, path: String::new(), at: 0..0, table, known: Vec::new(), describing: None, open: false }
     }
 
-    /// Makes the schema instead of reading a file.
+    /// Switches to the mode that generates the JSON Schema instead of reading a file.
     pub(crate) fn describing(mut self) -> Fields<'a> {
         self.describing = Some(0);
         self
@@ -549,7 +549,7 @@ impl<'a> Fields<'a> {
         converted
     }
 
-    /// Adds to the schema of the last field.
+    /// Merges `schema` into the JSON Schema of the most recently read field.
     fn describe(&mut self, schema: Json) {
         let known = self.known.last_mut().expect("a field was read");
         let Json::Object(more) = schema else { unreachable!("a schema is an object") };

@@ -1,4 +1,4 @@
-//! Finds the name that a misspelled name was meant to be.
+//! Suggests corrections for misspelled names.
 
 /// Synonyms of our names, as used by other tools or by other parts of the simulator.
 const SYNONYMS: [(&str, &str); 6] = [
@@ -12,7 +12,8 @@ const SYNONYMS: [(&str, &str); 6] = [
 /// The shortest prefix that counts as a match. A shorter one fits too many names.
 const PREFIX_CHARS_MIN: usize = 4;
 
-/// The most similar of these names. Letter case and the kind of dash do not count. `None` if none is similar.
+/// Returns the name that is most similar to `wrong`, ignoring letter case and the kind of dash. Returns `None` if no
+/// name is similar.
 pub fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let plain = |name: &str| name.to_lowercase().replace(['-', ' '], "_");
     let wrong = plain(wrong);

@@ -414,8 +414,8 @@ impl InjectedBug {
         self.is_crude() || term > FIRST_TERM
     }
 
-    /// Returns the fast-world scenario that finds this bug. There is one only if the full world's swarm is not required
-    /// to find the bug.
+    /// Returns the fast-world scenario that must find this bug, or `None` if the full world's swarm is responsible for
+    /// finding it.
     pub fn storm(self) -> Option<&'static str> {
         use InjectedBug::*;
         match self {
@@ -434,7 +434,7 @@ impl InjectedBug {
         DETECTIONS.iter().any(|row| row.bug == self && compares(row))
     }
 
-    /// The replica of a node, with the bug if there is one.
+    /// Wraps a node's replica so that it has `bug`. Without a bug, the replica is only boxed.
     pub fn wrap(bug: Option<InjectedBug>, replica: impl Step, node: NodeNumber, seed: Seed) -> Box<dyn Step> {
         match bug {
             None => Box::new(replica),

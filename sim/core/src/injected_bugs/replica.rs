@@ -101,7 +101,8 @@ impl<R: Step> Broken<R> {
 }
 
 impl<R: Step> Broken<R> {
-    /// Whether the input has to wait. When the long command ends, all waiting inputs are delivered.
+    /// Queues inputs while a long command blocks the replica. The input that ends the command is delivered at once,
+    /// followed by the queued inputs. Returns whether `input` was consumed in either way.
     fn is_blocked(&mut self, input: &Input, out: &mut Vec<Output>) -> bool {
         let Some(blocked) = &mut self.blocked else { return false };
         if !matches!(input, Input::Applied(_)) {

@@ -33,8 +33,8 @@ impl Queues {
         }
     }
 
-    /// Handles the outputs of a step, and returns the queues that have set a new record, each with its length. A
-    /// queue's length is measured whenever it accepts an item.
+    /// Handles the outputs of a step. Returns `(queue, length)` for each queue that has reached a new maximum length.
+    /// The length is measured just before the queue accepts an item.
     pub fn outputs(&mut self, outputs: &[Output]) -> Vec<(Queue, usize)> {
         let mut taken = Vec::new();
         for output in outputs {

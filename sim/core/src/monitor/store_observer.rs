@@ -34,7 +34,8 @@ pub struct Witness {
     node: NodeNumber,
     recorder: Recorder,
     calls_are_traced: bool,
-    /// The ids of the requests for which any node has already recorded the user. `None` if the run has no users.
+    /// The ids of the requests whose user has already been recorded, by this node or another. `None` if the run has no
+    /// users.
     named: Option<Arc<Mutex<BTreeSet<u64>>>>,
 }
 
@@ -114,7 +115,7 @@ struct StoreObserver {
     queues: Queues,
 }
 
-/// Wraps each replica that `inner` returns.
+/// Returns a function that wraps a replica first with `inner`, and then in a `StoreObserver`.
 pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, inner: Wrap) -> Wrap {
     Arc::new(move |node, replica| {
         let (replica, witness) = (inner(node, replica), witnesses(node));

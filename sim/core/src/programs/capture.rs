@@ -119,7 +119,7 @@ enum Frame {
 }
 
 impl Direction {
-    /// Consumes more bytes, and returns the frames that are now complete, each with its stream id.
+    /// Consumes more bytes, and returns `(stream id, frame)` for each frame that is now complete.
     fn read(&mut self, mut bytes: &[u8]) -> Vec<(u32, Frame)> {
         let mut frames = Vec::new();
         while let Some(piece) = self.parser.piece(bytes) {

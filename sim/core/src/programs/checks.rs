@@ -73,9 +73,8 @@ impl Checks {
         Checks { log, all: Arc::default() }
     }
 
-    /// Returns the check for a test that asks to create one with this name. The first such call gets the existing
-    /// check, which printed lines may already have fed. Each later call gets a new check, and the name refers to that
-    /// new check from then on.
+    /// Returns a check for a test that creates one by name. The first call with a name reuses any existing check,
+    /// because printed lines may already have fed it. Each later call creates a new check, which takes over the name.
     pub fn claim(&self, kind: Kind, name: &str) -> Check {
         let known = self.find(kind, name);
         let check = if known.state.lock().is_claimed { self.create(kind, name) } else { known };
@@ -95,7 +94,7 @@ impl Checks {
         known.unwrap_or_else(|| self.create(kind, name))
     }
 
-    /// Returns each check, with the number of times that it has been evaluated.
+    /// Returns `(kind, name, number of evaluations)` for each check.
     pub fn runs(&self) -> Vec<(Kind, Text, usize)> {
         self.all.lock().iter().map(|((kind, name), check)| (*kind, name.clone(), check.runs())).collect()
     }

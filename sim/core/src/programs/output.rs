@@ -19,12 +19,11 @@ const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NA
     placeholder is one word, except WHY and TEXT";
 
 pub struct Reader {
-    /// The patterns, each with whether a line has matched it.
+    /// The scenario's patterns. The flag is set once a line has matched the pattern.
     patterns: Mutex<Vec<(Pattern, bool)>>,
     /// The number of lines that were compared with a pattern of the checks `never` or `printed`.
     compared: Mutex<u64>,
-    /// The last printed line whose timing matters to a check. The tuple has the instance that printed the line, the
-    /// line's meaning, and the time at which it was printed.
+    /// The last printed line whose timing matters to a check: `(instance that printed it, meaning, time)`.
     last: Mutex<Option<(String, Meaning, Duration)>>,
     checks: Checks,
     log: Log,
@@ -91,7 +90,7 @@ impl Reader {
             Meaning::Enter(name) => self.checks.find(Kind::Exclusive, name).enter_once(program),
             Meaning::Leave(name) => self.checks.find(Kind::Exclusive, name).leave_as(program),
             Meaning::Write(name) => {
-                // A storage service may name the writer whose write it has accepted.
+                // A writer's name may follow the token, as when a storage service logs a client's write.
                 let (token, writer) = first_word(value);
                 let Ok(token) = token.parse() else {
                     return self.log.give_up(format!(
@@ -126,7 +125,7 @@ impl Reader {
         }
     }
 
-    /// Describes what a check that never ran is waiting for.
+    /// Explains why a check was never evaluated, for example because no line matched its pattern.
     pub fn why_idle(&self, kind: Kind, name: &str) -> String {
         let patterns = self.patterns.lock();
         match patterns.iter().find(|(pattern, _)| check_of(&pattern.meaning) == Some((kind, name))) {

@@ -71,7 +71,7 @@ pub fn for_each(history: &[Stamped], mut pass: impl FnMut(&KeyEvent<'_>) -> io::
     Ok(())
 }
 
-/// The deletions of a lease's keys, if this event revokes a lease.
+/// Feeds the event to `replay`. If the event revokes a lease, returns a delete request for each of the lease's keys.
 fn deletions_of_lease(replay: &mut LogReplay, event: &Stamped) -> Vec<Request> {
     let Ok(Some(AppliedEntry { write: Some(AppliedWrite { answer: Ok(Body::Revoke), .. }), revision_before, .. })) =
         replay.observe(event)

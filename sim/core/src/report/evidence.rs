@@ -86,8 +86,8 @@ fn describe_symptom(out: &mut String, symptom: &Symptom) {
     }
 }
 
-/// Writes what led to the symptom, and what was going on then. The last calls and events are included only
-/// `with_details`.
+/// Writes the events that led to the symptom, and the state of the cluster at that time. The latest calls and events
+/// are included only if `with_details` is set.
 fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
     let history = &run.history;
     let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);

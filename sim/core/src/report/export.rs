@@ -68,7 +68,7 @@ fn took_effect(body: &Option<&Body>) -> bool {
     !matches!(body, Some(Body::Txn { succeeded: false, .. }))
 }
 
-/// The function, the key and the value of a call, in Jepsen's words.
+/// Converts a call to Jepsen's `(function, key, value)`. The function is `read`, `write` or `cas`.
 fn jepsen_call(request: &Request, body: Option<&Body>) -> (&'static str, String, String) {
     let text = |text: &str| Value::from(text).to_string();
     let value = |value: Option<&Text>| value.map_or("nil".into(), |value| text(value));

@@ -13,7 +13,7 @@ pub fn name() -> &'static str {
     if env::var_os("CARGO").is_some() { "cargo sim" } else { "detcd-sim" }
 }
 
-/// An argument of a printed command, such as the name of a file, in a form that a POSIX shell reads as one word.
+/// Quotes a command-line argument if necessary, so that a POSIX shell reads it as one word.
 pub fn quote(argument: impl Display) -> String {
     let text = argument.to_string();
     let is_plain = !text.is_empty() && text.chars().all(|char| char.is_alphanumeric() || "-_./:,+@%".contains(char));

@@ -131,7 +131,7 @@ pub fn idle_faults(plan: &Plan, run: &Run) -> Vec<String> {
     planned.map(|planned| planned.id.to_string()).filter(|id| !injected.contains(&**id)).collect()
 }
 
-/// The id of the fault that begins with this event.
+/// If this event is the start of a fault, returns the fault's id.
 pub fn injected_fault(event: &Stamped) -> Option<&str> {
     match &event.event {
         Event::Fault { fault, on: true, .. } => Some(describe::id_of_fault(fault)),

@@ -99,7 +99,7 @@ pub struct Summary {
 pub struct CheckerRow {
     pub name: String,
     pub result: RunResult,
-    /// The number of facts that were as expected.
+    /// The number of facts that the checker has verified.
     pub checked: u64,
     /// The number of facts that the checker could not decide.
     #[serde(default)]
@@ -285,7 +285,7 @@ const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)"
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
 const NO_CALLS: &str = "Pass `{endpoints}` to the programs";
 
-/// Whether the scenario makes the calls that this checker is about.
+/// Whether the scenario's workload includes the kind of calls that this checker verifies.
 fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
     match checker {
         "leases" => workload.mix.lease > 0,

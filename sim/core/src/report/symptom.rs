@@ -52,8 +52,8 @@ pub(crate) fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
     (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run)).unwrap_or(0)
 }
 
-/// The event that shows an abort. That is the last event before a panic, a hang or the memory limit, or the exit of the
-/// process that ended by itself.
+/// Finds the event to which a report attributes the abort. This is the exit event if a member exited by itself, and the
+/// failure event if a program failed. After a panic, a hang or running out of memory, it is the run's last event.
 fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
     match abort.kind {
         "incomplete" | "contract" => None,

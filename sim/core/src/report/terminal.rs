@@ -29,7 +29,7 @@ pub fn print(summary: &Summary, plan: &Plan, run: &Run) -> String {
     out
 }
 
-/// The verdict, what went wrong, and a few numbers. It has five lines if the run holds.
+/// Formats a short report with the verdict, any failure, and a few statistics. It has five lines if the run holds.
 pub fn brief(summary: &Summary, plan: &Plan, run: &Run) -> String {
     let mut out = String::new();
     let written = verdict(&mut out, summary, plan, run, true).and_then(|()| few_facts(&mut out, summary, plan, run));

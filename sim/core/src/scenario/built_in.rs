@@ -11,7 +11,7 @@ pub const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.r
 /// The maximum number of similar names that an error message suggests.
 const SIMILAR_MAX: usize = 3;
 
-/// The text of the scenario with this name, or with this path from the root of the repository.
+/// Returns the text of a scenario. `file` is either its name or its path from the root of the repository.
 pub fn read(file: &str) -> Option<String> {
     let name = name(file);
     let on_disk = fs::read_to_string(Path::new("scenarios").join(name).with_extension("toml")).ok();
@@ -58,7 +58,7 @@ fn on_disk() -> impl Iterator<Item = String> {
     scenarios.map(|file| name(&file.display().to_string()).to_owned())
 }
 
-/// The most similar names, best first. Empty if none is similar.
+/// Returns the names of the built-in scenarios that resemble `file`, with the best match first.
 pub fn similar(file: &str) -> Vec<&'static str> {
     let wanted = name(file);
     let last =

@@ -18,8 +18,8 @@ pub struct FaultEntry {
     pub name: String,
     pub fault: Box<dyn Fault>,
     pub target: Target,
-    /// Set if the target is a program and not a node. It is the name of one of the program's machines, or the program's
-    /// own name, which stands for a random one of its machines. `target` is then `Target::Any`.
+    /// Set if the fault targets a program instead of a node. It names either one of the program's machines, or the
+    /// program itself, in which case a random machine of the program is chosen. `target` is then `Target::Any`.
     pub program: Option<String>,
     pub timing: Timing,
     /// The duration of each injection, in milliseconds. An injection ends before the next one of this entry begins,

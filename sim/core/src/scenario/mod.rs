@@ -54,7 +54,7 @@ pub struct Scenario {
     pub text: String,
     /// One sentence that states what must hold in every run.
     pub claim: String,
-    /// The failure that the file repeats, if it was made from a run.
+    /// For a repro file, the failure that it reproduces.
     pub found: Option<Found>,
     /// Whether everything except the claim is generated from the seed. See [`Scenario::of_seed`].
     pub swarm: bool,
@@ -263,7 +263,8 @@ impl Scenario {
         }
     }
 
-    /// Makes the paths of the scenario's programs relative to this file, unless the scenario names another folder.
+    /// Records the folder of the scenario's `file`. Relative paths of programs are resolved against it, unless the
+    /// scenario names another folder.
     fn beside(mut self, file: &Path) -> Scenario {
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         self.programs.own_folder = Some(folder.to_owned());
@@ -420,8 +421,8 @@ impl Scenario {
 }
 
 impl Found {
-    /// Reads the table `found`. Some of its fields are required if `has_found`, which says that the file has this
-    /// table.
+    /// Reads the table `found`. `has_found` says whether the file has this table. If it does, some of the table's
+    /// fields are required.
     fn read(fields: &mut Fields, has_found: bool) -> Found {
         let doc = "The failing run had this seed. Commands use this seed unless you give `--seed`.";
         let seed = fields.number("seed", doc, 0..=i64::MAX as u64, 1);

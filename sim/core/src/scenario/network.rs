@@ -43,7 +43,8 @@ impl Network {
         Network { retransmission, connect, probe, doubled_ppm, nodes, clients: if has_own { clients } else { nodes } }
     }
 
-    /// Reads when connections retransmit. The defaults match Linux and the daemon.
+    /// Reads the TCP retry settings, and returns the backoffs for `(retransmissions, connection attempts, keep-alive
+    /// probes)`. The defaults match Linux and the daemon.
     fn read_times(fields: &mut Fields) -> (Backoff, Backoff, Backoff) {
         let NetParams { retransmission, connect, probe, .. } = NetParams::default();
         let ms = |time: Duration| time.as_millis() as u64;

@@ -27,7 +27,8 @@ pub struct Schedule {
     pub faults: Vec<PlannedFault>,
     /// The faults that begin when all others have ended, and last until the run is over. See [`Recovers`].
     pub lasting: Vec<PlannedFault>,
-    /// For each entry whose faults start at random times: its name, and how the times were chosen.
+    /// One line of text per scenario entry with random start times, such as `kill: once in every 50s from 0s to 60s, at
+    /// a random time`.
     random: Vec<String>,
 }
 
@@ -65,8 +66,9 @@ pub struct PlannedId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     At(Duration),
-    /// At this event of a node, between these times, and after the previous fault of the same entry has ended. `by` is
-    /// the node that must report the event. Without `by`, the node that reports it is the target.
+    /// The fault starts when a node reaches the trigger within the time window, but only after the previous fault of
+    /// the same scenario entry has ended. `by` selects the node that must reach the trigger. Without `by`, the node
+    /// that reaches it becomes the fault's target.
     When {
         trigger: Trigger,
         by: Option<Target>,
@@ -240,8 +242,8 @@ impl PlannedFault {
         self.program.clone().unwrap_or_else(|| self.target.to_string())
     }
 
-    /// The fault as an entry of a scenario's `faults`. With the same seed, the entry reproduces this fault, with all
-    /// its random choices.
+    /// Formats the fault as an entry of a scenario's `faults`. With the same seed, that entry reproduces the fault,
+    /// including all its random choices.
     pub(crate) fn to_toml(&self) -> String {
         let id = self.id.to_string();
         // A TOML literal string has no escapes, so it cannot be used for an id with a single quote or a control
@@ -264,8 +266,8 @@ impl PlannedFault {
 }
 
 impl PlannedId {
-    /// The id of the first fault of an entry with this name. An entry named `power_loss/3` stands for the third fault
-    /// of `power_loss`.
+    /// Returns the id of a scenario entry's first fault, such as `power_loss/1` for the entry `power_loss`. If the
+    /// entry's name is already an id, such as `power_loss/3` in a repro file, returns that id.
     pub(super) fn first_of(entry: &str) -> PlannedId {
         let parts = entry.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse().ok()?)));
         let (name, number) = parts.unwrap_or((entry, 1));
@@ -389,7 +391,7 @@ mod tests {
         assert_eq!(targets.collect::<Vec<_>>().join(" "), "n5 n1 n2 n3 n4 n5 n1 n2 n3 n4");
     }
 
-    /// The fields of an entry of `faults`, except its name.
+    /// Generates the TOML fields of a random entry of `faults`, without the field `name`.
     fn entry() -> impl Strategy<Value = String> {
         let faults = [
             "kind = \"kill\"",

@@ -23,10 +23,10 @@ const EARLIER_TOKENS: u64 = 12;
 pub struct Accounts {
     /// Whether the first users and roles exist.
     pub is_set_up: bool,
-    /// Each token and its text, in the order of their logins.
+    /// One `(token, token text)` per login, oldest first.
     tokens: Vec<(Token, Text)>,
     passwords: BTreeMap<Text, Text>,
-    /// The permissions that were granted, each as a role and a range of keys.
+    /// One `(role, key range)` per permission that was granted.
     pub(super) granted: Vec<(Text, Keys)>,
 }
 
@@ -72,9 +72,9 @@ pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     calls
 }
 
-/// Permissions for this user whose ranges touch, overlap, lie inside each other, and leave gaps.
+/// Generates permissions for this user. Their key ranges are adjacent, overlapping, nested, or separated by gaps.
 fn patchwork(user: u64, options: &WorkloadOptions) -> impl Iterator<Item = Permission> {
-    // Each row has the first key, the end, whether the user may read, and whether the user may write.
+    // Each row is `(start key number, end key number, may read, may write)`.
     let rights = [
         (0, Some(2), true, true),
         (1, None, true, true),

@@ -41,7 +41,7 @@ pub struct Client {
     calls: u64,
     /// The number of calls in a row that have failed over the current connection.
     failures: u32,
-    /// Logins, and the calls that are retried after them. They come before new calls.
+    /// The pending logins, and the calls to retry after those logins. The client makes these before any new call.
     again: VecDeque<Intent>,
 }
 
@@ -170,8 +170,9 @@ impl Client {
         sleep.await;
     }
 
-    /// A random pause between zero and twice the mean, so that clients do not call in step. A client that may have
-    /// several calls open makes most of them without a pause, so that members receive them together.
+    /// Picks the pause before the next call. It is random, between zero and twice the mean, so that clients do not call
+    /// in lockstep. A client that may have several calls open sends bursts instead, so that members receive the calls
+    /// together: most of its pauses are zero, and the rest are longer.
     fn pause(&self, mean_ns: f64) -> Duration {
         let mut draw = self.seed.child("pause", self.calls).draws();
         let bursts = self.common.options.calls_at_once > 1;

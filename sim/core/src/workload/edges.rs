@@ -25,8 +25,8 @@ pub const KEYS: [&str; 16] = [
 
 pub const VALUES: [&str; 8] = ["", "u", "v", "v\0", "vv", "vvv", "vvvvvvvv", "vvvvvvvvv"];
 
-/// A random range that begins at a key, and ends at that key, right after it, or at a later one. `key` maps each number
-/// below `keys` to a key.
+/// Picks a random key range. It usually ends at a later key, but it may also be unbounded, cover only its start key, or
+/// be empty. `key` maps each number below `keys` to a key.
 pub fn span(draw: &mut Draw, keys: u64, key: impl Fn(u64) -> Text) -> Keys {
     let first = draw.below(keys);
     let start = key(first);

@@ -26,8 +26,8 @@ pub struct Known {
     pub(super) versions: BTreeMap<Text, KeyValue>,
     /// The last leases that were granted.
     pub(super) leases: VecDeque<i64>,
-    /// The contender that holds each lock or leads each election. For a leader, the number is the create revision of
-    /// its key.
+    /// Maps the name of each lock or election to `(holder, revision)`. The revision is the create revision of the
+    /// leader's key for an election, and 0 for a lock.
     pub(super) turns: BTreeMap<Text, (Contender, i64)>,
     pub(super) alarms: Vec<Alarm>,
     /// Whether an alarm is raised. This is also set if an error shows that there is an alarm, but not which.

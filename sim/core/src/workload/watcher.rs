@@ -262,7 +262,7 @@ impl WatchClient {
         executor::timeout(self.timeout, open).await.ok_or(NO_ANSWER)?
     }
 
-    /// Creates a watch, or cancels the one that is open.
+    /// Makes `watchers[at]` create a watch if it has none, or cancel its watch if one is open.
     fn act(&mut self, at: usize, stream: &mut Stream) -> Result<(), String> {
         let watcher = &mut self.watchers[at];
         match watcher.state {
@@ -314,8 +314,8 @@ impl WatchClient {
         stream.send(RequestUnion::CreateRequest(create))
     }
 
-    /// Small watch ids that no watch of the stream has, and that the server would soon assign by itself. Empty while a
-    /// request for a watch is unanswered, because the server may be assigning one of them.
+    /// Returns small watch ids that are unused on this stream, and that the server would soon assign by itself. Returns
+    /// none while a create request is unanswered, because the server may be assigning one of these ids.
     fn free_small_ids(&self, stream: &Stream) -> Vec<i64> {
         if self.watchers.iter().any(|watcher| watcher.state == State::Asked) {
             return Vec::new();

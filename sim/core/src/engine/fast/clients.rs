@@ -132,7 +132,8 @@ impl World {
         self.clients.known.learn(&request, &outcome);
         let has_failed = outcome.trouble().is_some_and(|why| !is_refusal(why) && !why.starts_with("InvalidArgument"));
         self.recorder.record(Event::Return { op, outcome });
-        // Now and then a client also moves without a reason, so that no member is left without calls.
+        // A client switches to a random node after a failure, and sometimes for no reason, so that all members get
+        // calls.
         let moves = has_failed || self.below(100) == 0;
         let other = self.any_node();
         if let Some(client) = self.clients.all.get_mut(op.client() as usize) {

@@ -1,5 +1,5 @@
-//! Injected storage bugs for disks without files. With these bugs a member restarts from something other than what it
-//! made durable.
+//! Storage bugs that can be injected into the fast world's disks, which have no files. With such a bug, the state that
+//! a member recovers after a restart differs from the state that it synced.
 use detcd_core::{
     consensus::Entry,
     format::wal::HardState,
@@ -15,7 +15,7 @@ use crate::{
     injected_bugs::{InjectedBug, with_other_value},
 };
 
-/// The bug skips one in this many fsyncs, as it does in the full world.
+/// The bug `SkippedFsync` skips one in this many fsyncs, as it does in the full world.
 const SKIPPED_ONE_IN: u64 = 20;
 
 pub struct DiskBug {

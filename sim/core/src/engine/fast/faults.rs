@@ -26,7 +26,8 @@ pub struct Faults {
 struct Active {
     name: Text,
     targets: Vec<NodeNumber>,
-    /// The number of messages from and to the targets that had been lost or delayed before the fault began.
+    /// A baseline for counting the fault's effects: how many of its targets' messages, sent or received, had already
+    /// been lost or delayed when the fault began.
     disturbed: u64,
 }
 

@@ -60,7 +60,7 @@ pub struct Running {
     has_turn: bool,
     /// Whether a [`Due::Synced`] for this process is in the event queue.
     is_syncing: bool,
-    /// The time on the process's clock, and the true time at which it had that value.
+    /// A reference point for the process's drifting clock: `(clock reading, true time of that reading)`.
     clock: (Duration, Duration),
     /// Snapshots from a leader that are neither installed nor dropped.
     pub received: BTreeMap<Index, Snapshot>,
@@ -98,8 +98,8 @@ impl Machine {
         (1..=members.len() + scenario.cluster.spares).map(NodeNumber).map(machine).collect()
     }
 
-    /// Erases the disk, and assigns the machine to `member`, which may be the id that stands for no member. The machine
-    /// must have no running process.
+    /// Erases the disk, and assigns the machine to `member`. The id for "no member" leaves the machine unassigned. The
+    /// machine must have no running process.
     pub fn wipe(&mut self, member: MemberId) {
         (self.member, self.disk) = (member, BatchDisk::new(Recovered::default()));
         self.disk_bug.wipe();

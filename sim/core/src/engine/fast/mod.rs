@@ -53,7 +53,7 @@ pub struct Setup {
     pub seed: Seed,
     /// The seed that decides how long everything takes.
     pub timing: Seed,
-    /// The time at which this run diverges from the original run, and the seed that decides the timing from then on.
+    /// If this run is a fork of another run, `(time of the fork, seed)`. From that time on, the seed replaces `timing`.
     pub fork: Option<(Duration, Seed)>,
     pub recorder: Recorder,
     pub wrap: Wrap,
@@ -92,8 +92,8 @@ struct World {
     troubles: Troubles,
 }
 
-/// Identifies one of the processes that run on a machine one after another. Events that are due for a process that has
-/// ended are dropped.
+/// Identifies a process by its machine and a number that changes with each restart. Queued events for a process that
+/// has ended are dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Process {
     node: NodeNumber,
@@ -118,7 +118,7 @@ enum Due {
     Round,
     Fork(Seed),
     Reinstall(NodeNumber, MemberId),
-    /// A random operator request, with the mean time until the next one and the time at which these requests end.
+    /// An operator makes a random request. Holds `(mean interval between requests, time at which the requests stop)`.
     RandomRequest(Box<(Duration, Duration)>),
     Join(NodeNumber),
     Retire(MemberId),

@@ -24,7 +24,7 @@ pub struct Network {
     pub cuts: BTreeMap<(NodeNumber, NodeNumber), u32>,
     pub latency: [Duration; NODES_MAX + 1],
     pub loss_ppm: [u32; NODES_MAX + 1],
-    /// The messages from and to each node that a fault has lost or delayed.
+    /// For each node, the number of its messages, sent or received, that faults have dropped or delayed.
     pub disturbed: [u64; NODES_MAX + 1],
 }
 

@@ -24,7 +24,7 @@ pub struct Operator {
 }
 
 struct Job {
-    /// The position in the schedule of the fault that this job carries out.
+    /// The fault that this job carries out, as an index into the schedule.
     fault: usize,
     target: NodeNumber,
     /// The remaining steps. A conf change is retried until it succeeds, and a transfer is tried once.

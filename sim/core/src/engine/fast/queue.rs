@@ -7,7 +7,7 @@ pub struct Queue<T> {
 }
 
 struct Waiting<T> {
-    /// The time in nanoseconds, and the number of items that were added before this one.
+    /// The sort key: `(time in nanoseconds, insertion counter)`.
     place: (u64, u64),
     thing: T,
 }

@@ -96,7 +96,8 @@ impl World {
         }
     }
 
-    /// Installs the members that have been added. Called when a member has applied a conf change.
+    /// Called when a member has applied a conf change. For each member that has now been added, prepares its machine
+    /// and schedules its start.
     pub(super) fn install_newcomers(&mut self) {
         let members = self.recorder.members();
         let is_added = |new: &Member| members.voters.contains(&new.id.0) || members.learners.contains(&new.id.0);
@@ -108,7 +109,8 @@ impl World {
         }
     }
 
-    /// Asks the leader for the member list, because the answer to a removal may be lost.
+    /// Schedules the wipe of every member that the leader lists as removed. The operators cannot rely on the answers to
+    /// their removal requests, because an answer may be lost.
     pub(super) fn look_for_removed_members(&mut self) {
         let Some(leader) = self.recorder.leader().filter(|_| self.random_operators.have_begun) else { return };
         let Some(running) = &self.machine(leader).process else { return };

@@ -24,7 +24,7 @@ pub struct Watcher {
     /// The process to which the watcher's stream is open.
     process: Option<Process>,
     state: State,
-    /// The events received so far of a revision whose remaining events have not arrived yet.
+    /// Buffers the events of one revision until all of them have arrived.
     partial: Vec<WatchedEvent>,
 }
 

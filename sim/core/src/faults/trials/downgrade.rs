@@ -31,7 +31,7 @@ impl Fault for Downgrade {
         HARMLESS
     }
 
-    /// Returns 1 if the cluster version was lowered and raised again.
+    /// Enables a downgrade, and then cancels it. Returns 1 if the cluster version was lowered and raised again.
     ///
     /// If a request gets no answer, the state of the downgrade is unknown, because the request's entry may be applied
     /// at any later time. A `downgrade` fault therefore begins only if the previous one has run to completion.

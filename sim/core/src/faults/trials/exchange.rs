@@ -18,8 +18,8 @@ use tower::ServiceExt;
 
 use crate::workload::Channel;
 
-/// The trace id that all these requests carry. Without a trace id, a write would look like a write that the member
-/// makes by itself.
+/// The trace id of every request that this module sends. Without a trace id, a write would be mistaken for one that the
+/// member has proposed by itself.
 const TRACE: u64 = 1 << 62;
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -40,9 +40,9 @@ pub struct Exchange {
     pub hex: String,
     pub body: String,
     pub spaces: usize,
-    /// Texts to repeat, as a count and a text for each name. `$NAME` in `hex` or `body` is replaced with that many
-    /// copies of the text, separated by commas. A text may itself contain names that sort after its own. Finally, each
-    /// `####` is replaced with a running number, starting at 0000.
+    /// Macros for building long bodies. Each name maps to `(count, text)`, and `$NAME` in `hex` or `body` expands to
+    /// `count` copies of `text`, separated by commas. A text may itself use names that sort after its own. Finally,
+    /// each `####` is replaced with a running number, starting at 0000.
     pub lists: BTreeMap<String, (usize, String)>,
     /// Whether to send the body as one compressed gRPC message.
     pub gzip: bool,
@@ -59,7 +59,7 @@ pub struct Response {
 }
 
 impl Exchange {
-    /// A call of the JSON gateway.
+    /// Builds a POST request to `/v3/{path}` on the JSON gateway.
     pub fn post(path: &str, body: &str) -> Exchange {
         Exchange { send: format!("POST /v3/{path}"), body: body.to_owned(), ..Exchange::default() }
     }
@@ -137,7 +137,9 @@ impl Exchange {
         Some(Response { text, headers: head.headers })
     }
 
-    /// Sends raw bytes. The resulting text is `closed` or `open`, followed by what has arrived until then.
+    /// Sends `first` and then the body as raw bytes. Reads until the member closes the connection, or is silent for
+    /// `quiet`. The resulting text is `closed` or `open` respectively, followed by the printable bytes that were
+    /// received.
     async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8], quiet: Duration) -> Option<Response> {
         let mut io = net.connect(ConnectionKind::Client, url).await.ok()?;
         // The member may close the connection before it has read everything.

@@ -73,7 +73,7 @@ impl Fault for OddRequests {
         HARMLESS
     }
 
-    /// Returns how many requests were answered.
+    /// Sends the target random requests from `odd_requests.toml`, none of them twice. Returns how many were answered.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let is_monitored = !injection.context.cluster.config(injection.target()).listen_metrics_urls.is_empty();
         let applies = |row: &&Row| match row.to {
@@ -95,10 +95,10 @@ impl Fault for OddRequests {
     }
 }
 
-/// The value of each `$NAME` placeholder in the table.
+/// The value of each `$NAME` placeholder in `odd_requests.toml`.
 type Names = Vec<(&'static str, String)>;
 
-/// Looks up the values of the names. Returns `None` if the target does not report its cluster id.
+/// Looks up the values of placeholders such as `$CLUSTER`. Returns `None` if the target does not report its cluster id.
 async fn names(injection: &Injection<'_>) -> Option<Names> {
     let Response { headers, .. } = make(injection, &Exchange::get("/version"), Port::Peers).await?;
     let cluster = headers.get("x-etcd-cluster-id")?.to_str().ok()?.to_owned();

@@ -14,7 +14,7 @@ pub struct ClusterView {
     latest_leader: Option<(u64, NodeNumber)>,
     /// The nodes, indexed by node number. The first element is unused.
     nodes: Vec<Node>,
-    /// The index of the latest configuration that any node has applied, and its members.
+    /// The latest configuration that any node has applied: `(log index, members)`.
     latest_config: (u64, Members),
 }
 
@@ -35,7 +35,8 @@ struct Node {
     last: u64,
     /// The index of the last entry that is on the node's disk.
     durable: u64,
-    /// The batches that are being written to disk, each as its number and the log's last index when the write began.
+    /// One `(batch number, last index)` per batch that is being written to disk. The index is where the log ended when
+    /// the write began.
     writing: VecDeque<(u64, u64)>,
     /// The peers that have a working stream to this node. A stream counts only if the peer's current process has opened
     /// it.

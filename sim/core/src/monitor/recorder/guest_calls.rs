@@ -54,7 +54,7 @@ pub struct GuestCalls {
     pub expected: Option<Fingerprints>,
     hash: RollingHash,
     fingerprints: Vec<u16>,
-    /// The first call that was not as expected, with the number of calls before it.
+    /// The first call whose fingerprint differs from `expected`: `(number of earlier calls, call)`.
     unexpected: Option<(usize, GuestCall)>,
     /// The distinct calls that the simulator has refused, the latest first.
     refused: Vec<GuestCall>,

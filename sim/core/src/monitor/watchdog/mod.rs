@@ -46,7 +46,7 @@ pub struct Ended {
     pub simulated: Duration,
     /// The reason why the simulation did not run to its end.
     pub abort: Option<Abort>,
-    /// Whether a guest was running at that moment.
+    /// Whether a guest was running when the simulation ended.
     pub is_in_guest: bool,
 }
 
@@ -87,7 +87,7 @@ struct Shown {
     stepping_guest: Mutex<Option<Text>>,
     /// The latest process of each guest.
     guests: Mutex<BTreeMap<Text, Control>>,
-    /// The kind of the abort, and the message and the backtrace of the first panic.
+    /// The first panic: `(abort kind, message with backtrace)`.
     panic: Mutex<Option<(&'static str, String)>>,
     /// See [`ignore_panics`].
     ignores_panics: AtomicBool,
@@ -162,8 +162,8 @@ pub fn ignore_panics(destructors: impl FnOnce()) {
     show(|shown| shown.ignores_panics.store(false, Relaxed));
 }
 
-/// Runs the future that `simulation` makes, in a new thread, because the executor's state and the keys of hash maps
-/// belong to a thread. `progress` gets the simulated time now and then.
+/// Runs the future that `simulation` creates, and periodically calls `progress` with the simulated time. Each
+/// simulation gets a new thread, because the executor's state and the random keys of hash maps are thread-local.
 pub fn simulate<F: Future<Output = ()>>(
     seed: u64,
     simulation: impl FnOnce() -> F + Send + 'static,

@@ -71,7 +71,8 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// `None` once the run is over, so that the memory of the disk is freed even if a handle remains.
+    /// The command and the disk for starting the guest. Cleared when the run is over, so that the disk's memory is
+    /// freed even if a handle to the guest remains.
     launch: Option<Launch>,
     running: Option<Running>,
     /// The number of processes that have been started.
@@ -95,7 +96,7 @@ struct Running {
     has_panicked: bool,
 }
 
-/// One pause of one process.
+/// A token for ending a pause. It holds the guest's start count, so that it cannot resume a later process.
 #[derive(Debug, Clone, Copy)]
 pub struct Pause(u64);
 

@@ -8,8 +8,8 @@ use crate::programs::capture::shorten;
 /// A handle to one process. It does nothing once that process has ended.
 pub struct GuestProcess {
     guest: Guest,
-    /// Identifies the start of the guest that this process belongs to. It is needed because process ids may be reused
-    /// after a restart.
+    /// The guest's start count when this process was running. Process ids alone are ambiguous, because they may be
+    /// reused after the guest restarts.
     start: u64,
     info: ProcessInfo,
     /// Whether the whole program ends with this process.

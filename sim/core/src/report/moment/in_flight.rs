@@ -11,9 +11,9 @@ use detcd_history::Nanos;
 pub struct InFlight {
     /// The messages in flight, by the ids of the sender and the receiver.
     links: BTreeMap<(u64, u64), VecDeque<Message>>,
-    /// The links that have a new stream on which nothing has arrived yet. They need special care, because a message
-    /// that was sent while the link had no stream is lost, but may look exactly like one that is sent on the new
-    /// stream.
+    /// The `(sender, receiver)` links whose stream has just connected and has delivered nothing yet. The first arrival
+    /// on such a link is matched with the newest identical message, not the oldest, because messages that were sent
+    /// while the link had no stream are lost.
     new: BTreeSet<(u64, u64)>,
 }
 
@@ -55,7 +55,7 @@ impl InFlight {
         self.links.retain(|(_, to), _| *to != member);
     }
 
-    /// The messages of each link, with the ids of the sender and the receiver.
+    /// Yields `((sender id, receiver id), messages in flight)` for each link.
     pub fn links(&self) -> impl Iterator<Item = ((u64, u64), &VecDeque<Message>)> {
         self.links.iter().map(|(link, messages)| (*link, messages))
     }

@@ -220,7 +220,7 @@ impl Node {
         self.applied.0
     }
 
-    /// Describes the member's role, log, store and disk, as rows with a name and a text.
+    /// Describes the member's role, log, store and disk. Returns one `(label, text)` pair per row.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
         let Node { role, term, leader, before, last, commit, applied, durable, process, .. } = self;
         if *role == DOWN {

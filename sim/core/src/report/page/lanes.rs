@@ -8,21 +8,21 @@ use serde::Serialize;
 #[derive(Default, Serialize)]
 pub struct Lane {
     name: Text,
-    /// Each process, with its start and its end.
+    /// One `[start, end]` per process. Both are indexes into the list of events.
     processes: Vec<[usize; 2]>,
-    /// Each call, as the event of its request, the event of its answer, and its outcome: 0 if it was answered, 1 if it
-    /// failed, 2 if neither. Each further answer on a stream appears as a call that begins and ends with the same
-    /// event.
+    /// One `[request, answer, outcome]` per call. The first two are indexes into the list of events. The outcome is 0
+    /// if the call was answered, 1 if it failed, and 2 otherwise. Each further answer on a stream gets its own element,
+    /// in which both indexes point to that answer.
     calls: Vec<[usize; 3]>,
     holds: Vec<Hold>,
     printed: Vec<usize>,
     disconnected: Vec<usize>,
-    /// For each call number, the position in `calls` of its last unanswered request.
+    /// Maps the number of each call that is waiting for an answer to its index in `calls`.
     #[serde(skip)]
     open: BTreeMap<u64, usize>,
 }
 
-/// A stay in an exclusive section, or a period in which the program's token is the newest one of a fenced check.
+/// A period in which the program is inside an exclusive section, or holds the newest fencing token of a check.
 #[derive(Serialize)]
 struct Hold {
     check: Text,

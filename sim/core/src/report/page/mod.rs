@@ -44,7 +44,7 @@ struct Data<'a> {
     violations: Vec<Violation>,
     /// The legend of member ids, such as `n1 is 3ebc01aec68d6d70`.
     members: String,
-    /// The violation at which the page opens, which is the most convincing one.
+    /// The index in `violations` of the most convincing violation. The page shows it first.
     headline: usize,
     /// Whether heartbeats are left out.
     is_cut: bool,
@@ -92,8 +92,8 @@ enum Kind {
     Read,
 }
 
-/// The events of a run, in columns. Events are identified by their positions in the timeline. Every list of numbers
-/// stores the differences between neighbours.
+/// The events of a run, stored column by column. Fields refer to an event by its index in this timeline. Every list of
+/// numbers is delta-encoded.
 #[derive(Default, Serialize)]
 struct Timeline {
     /// The number of each event in `events.txt`.
@@ -101,24 +101,26 @@ struct Timeline {
     /// The time of each event, in microseconds.
     time: Numbers,
     subjects: Vec<String>,
-    /// The subject of each event.
+    /// For each event, the index of its subject in `subjects`.
     subject: Numbers,
     text: Texts,
     /// The [`Kind`] of each event.
     kind: Numbers,
     faults: Vec<Fault>,
-    /// For each change of an applied index, this has the event, the number of the node, and the new index.
+    /// The columns `[event, node number, new applied index]`, with one row each time a node's applied index changes.
     applied: [Numbers; 3],
-    /// For each call: the events with which it begins and ends (0 if it does not end), and its outcome.
+    /// The columns `[call event, return event, outcome]`, with one row per call. The return event is 0 if the call
+    /// never returns. The outcome is 0 for success, 1 for failure, and 2 if it is unknown.
     calls: [Numbers; 3],
-    /// For each message that arrives: the events with which it is sent and received.
+    /// The columns `[send event, receive event]`, with one row per message that arrives.
     messages: [Numbers; 2],
     roles: Vec<&'static str>,
-    /// For each change of a role, this has the event, the number of the node, the role and the term.
+    /// The columns `[event, node number, index into roles, term]`, with one row each time a node's role or term
+    /// changes.
     role: [Numbers; 4],
     rows: Vec<&'static str>,
-    /// For each change of a member's state, this has the event, the number of the node, the row, and the row's new
-    /// text. The text is empty if the row is gone.
+    /// The changes to the table that shows each member's state. The columns are `[event, node number, index into
+    /// rows]`. The changed row's new text is at the same position in `state_text`, and is empty if the row was removed.
     state: [Numbers; 3],
     state_text: Texts,
 }
@@ -143,7 +145,7 @@ fn push<const COLUMNS: usize>(columns: &mut [Numbers; COLUMNS], numbers: [usize;
     columns.iter_mut().zip(numbers).for_each(|(column, number)| column.push(number as i64));
 }
 
-/// The position of an item in a list, to which it is added if it is new.
+/// Returns the index of `item` in `list`, after appending the item if it is missing.
 fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
     list.iter().position(|other| *other == item).unwrap_or_else(|| {
         list.push(item);

@@ -53,7 +53,7 @@ impl Texts {
     }
 }
 
-/// The template of a text and the numbers in it.
+/// Splits a text into its template and the numbers that fill the template's placeholders.
 fn split(text: &str) -> (String, Vec<i64>) {
     let (mut template, mut numbers, mut rest) = (String::with_capacity(text.len()), Vec::new(), text);
     while let Some(start) = rest.find(|char: char| char.is_ascii_digit()) {

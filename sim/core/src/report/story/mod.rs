@@ -24,7 +24,8 @@ use detcd_oracle::{
 
 pub use self::programs::{failed_program, is_of_program, of_programs};
 
-/// The events of the story, in their order, up to the violation. Empty if the violation does not say what it is about.
+/// Returns the events that led to the violation, in chronological order. The result is empty if the violation names
+/// nothing to trace, such as a log entry, a vote or a call.
 pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'a Stamped> {
     let end = violation.event.map_or(history.len(), |event| history.partition_point(|it| it.sequence <= event));
     let before = &history[..end];
@@ -51,7 +52,8 @@ pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// The numbers of the call and return events of the calls that contradict each other.
+/// Finds the calls that contradict each other in this violation, and returns the sequence numbers of their call and
+/// return events.
 pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
     let is_part = |stamped: &&Stamped| match stamped.event {
         Event::Call { op, .. } | Event::Return { op, .. } => {
@@ -62,7 +64,7 @@ pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
     history.iter().filter(is_part).map(|stamped| stamped.sequence).collect()
 }
 
-/// The numbers of a call's events: those at its client, and those that members report about its request.
+/// Returns the sequence numbers of all events about this call, whether its client or a member reported them.
 fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
     let mut own = None;
     let is_own = |stamped: &&Stamped| match &stamped.event {
@@ -82,7 +84,8 @@ fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
     history.iter().filter(is_own).map(|stamped| stamped.sequence).collect()
 }
 
-/// Returns these events together with their context: the leases of their keys, the faults and the last leaders.
+/// Builds a story around the events with the sequence numbers `events`. Adds the events of related leases, the starts
+/// of faults that were active meanwhile, and the last two leader elections.
 fn of_calls<'a>(history: &'a [Stamped], events: &[u64], lease: Option<i64>) -> Vec<&'a Stamped> {
     let mut numbers: BTreeSet<_> = events.iter().copied().collect();
     numbers.extend(touched::leases(history, &numbers, lease, true));
@@ -95,7 +98,8 @@ fn of_calls<'a>(history: &'a [Stamped], events: &[u64], lease: Option<i64>) -> V
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// The events in which this member wrote a term and a vote, and what it did with them.
+/// Builds the story of a member's vote: its writes of a new term or vote, the vote messages that it sent, its role
+/// changes, and its starts and exits.
 fn of_vote(history: &[Stamped], node: NodeNumber) -> Vec<&Stamped> {
     let (mut written, mut writing) = (None, None);
     let mut tells = |event: &Event| match event {

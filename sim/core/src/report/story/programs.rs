@@ -72,7 +72,7 @@ fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterato
     })
 }
 
-/// The position of the event with which the run fails, and the program that it belongs to.
+/// Finds the first event in which a program fails. Returns `(index in history, program name)`.
 fn failure(history: &[Stamped]) -> Option<(usize, &Text)> {
     history.iter().enumerate().find_map(|(at, stamped)| match &stamped.event {
         Event::Program { program, what: ProgramEvent::Failed { .. } } => Some((at, program)),

@@ -82,7 +82,7 @@ impl<'a> About<'a> {
         }
     }
 
-    /// Finds the leases to which the request attaches one of the keys.
+    /// If the request attaches any of the story's keys to a lease, adds that lease's id to `found`.
     fn attached(&self, request: &Request, found: &mut BTreeSet<i64>) {
         match request {
             Request::Put(Put { key, lease, .. }) => {
@@ -153,8 +153,8 @@ fn revocations(history: &[Stamped]) -> Vec<(u64, i64)> {
     found
 }
 
-/// The numbers of the start events of the faults that are active at any time from the event `begin` on. If `members` is
-/// given, only faults of these members count.
+/// Finds the faults that are active at the event `begin` or later, and returns the sequence numbers of their start
+/// events. If `members` is given, only faults that target these members count.
 pub fn faults(history: &[Stamped], begin: u64, members: Option<&BTreeSet<NodeNumber>>) -> Vec<u64> {
     let (mut active, mut over) = (BTreeMap::new(), Vec::new());
     for Stamped { sequence, event, .. } in history {

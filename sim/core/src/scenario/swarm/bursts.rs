@@ -17,7 +17,7 @@ const LOSING: [&str; 5] = [
     "kind = 'kill'",
 ];
 
-/// A run in which members are stopped during hundreds of calls a second, and no call may fail.
+/// Generates a scenario that stops members gracefully under a load of hundreds of calls per second. No call may fail.
 pub fn orderly(seed: u64) -> String {
     let mut draw = Seed(seed).child("orderly", 0).draws();
     let election = Election(draw.one_of(&[100, 200]));
@@ -45,8 +45,8 @@ pub fn orderly(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// A run in which the last messages of a few calls are lost. The clients then stay idle for longer than the members are
-/// allowed to take to converge. There are no leases, because their expiry would be further writes.
+/// Generates a scenario that loses the last messages of a few calls. The clients then stay idle for longer than the
+/// members may take to converge. The scenario has no leases, because their expiry would cause further writes.
 pub fn quiet(seed: u64) -> String {
     let mut draw = Seed(seed).child("quiet", 0).draws();
     let election = Election(100);
@@ -69,8 +69,8 @@ pub fn quiet(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// The part of the scenario that sets its durations, its members and their links. No limit of the members is lowered,
-/// because with low limits a burst would take longer than the latency bound allows.
+/// Generates the scenario lines for the run's duration, the cluster and the network. The cluster size is picked from
+/// `nodes`. The members' limits are not lowered, because a burst would then exceed the latency bound.
 pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);

@@ -4,7 +4,7 @@ use detcd_world::seed::Seed;
 
 use super::fault_list;
 
-/// The drills, each with the milliseconds that it may take.
+/// One `(fault in TOML, time limit in milliseconds)` per drill.
 const DRILLS: [(&str, u64); 5] = [
     ("kind = 'rehearsal', scripts = 60", 150_000),
     ("kind = 'rehearsal', scripts = 60", 150_000),

@@ -71,8 +71,8 @@ pub const DESTRUCTIVE: [&str; 8] = [
     "kind = 'foreign_directory'",
     "kind = 'misdirected_write'",
 ];
-/// Kinds that take effect in nearly every run that has them. Others may find nothing to do in a whole run, such as a
-/// snapshot to damage or a member to remove.
+/// The kinds of faults that have an effect in nearly every run. Other kinds may have none in a whole run, for example
+/// because there is no snapshot to damage or no member to remove.
 pub const SURE: [&str; 9] = [
     "'power_loss'",
     "'kill'",
@@ -117,7 +117,7 @@ pub const TRIGGERS: [&str; 12] = [
 
 pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<String> {
     let mut faults: Vec<String> = Vec::new();
-    // A recurring fault lasts up to `most` election timeouts each time. At least `pause` more pass in between.
+    // Formats a recurring fault. `most` is its longest duration and `pause` its least gap, in election timeouts.
     let timed = |draw: &mut Draw, fault: &str, on: &str, most: u64, pause: u64| {
         let every = (most + pause + draw.between(1, 5)) * election.0;
         let fault = scaled(fault, election);

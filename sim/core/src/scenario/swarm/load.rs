@@ -103,8 +103,8 @@ impl Load {
     }
 }
 
-/// The weights of further kinds of requests, on top of the common ones, which add up to about 100. Each row has the
-/// kind, its usual weights, and its weight in a run that focuses on it.
+/// The weights of the less common kinds of requests. For scale, the weights of the common kinds add up to about 100.
+/// Each row is `(kind, usual weights to pick from, weight in a run that focuses on this kind)`.
 const MIX: [(&str, [u64; 3], u64); 8] = [
     ("txn", [10, 20, 40], 300),
     ("delete", [5, 5, 15], 60),

@@ -9,7 +9,7 @@ use super::{
     themes::Theme,
 };
 
-/// Generates the scenario. Without a theme it may have any faults.
+/// Generates the text of a mixed scenario. Its faults come from `theme` if there is one, and from all faults otherwise.
 pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let draws = |what| Seed(seed).child(what, 0).draws();
     let mut draw = draws("cluster");

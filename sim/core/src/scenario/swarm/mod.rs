@@ -33,7 +33,7 @@ use super::World;
 #[derive(Clone, Copy)]
 struct Election(u64);
 
-/// The text of the scenario with this seed, without the claim.
+/// Generates the scenario text for this world and seed. The text has every field that the run needs except `claim`.
 pub fn draw_for(world: World, seed: u64) -> String {
     match world {
         World::Full => draw(seed),

@@ -22,7 +22,7 @@ pub struct MemberOptions {
     pub computation_us: u64,
 }
 
-/// Picks the members' options. Files are small, so that they are replaced often.
+/// Picks the members' options. The size limits are small, so that WAL segments rotate and checkpoints happen often.
 pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
     let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);

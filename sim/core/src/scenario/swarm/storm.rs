@@ -9,10 +9,10 @@ use super::{
     settings::{LOG_TAILS, limits, member_options, retransmissions},
 };
 
-/// Faults that end a leader's term. Such a fault occurs once in every two election timeouts.
+/// Faults that end a leader's term. A storm picks one of them, and injects it once every two election timeouts.
 const DEPOSING: [&str; 4] =
     ["kind = 'kill'", "kind = 'power_loss'", "kind = 'power_loss', torn = false", "kind = 'stop'"];
-/// Short faults. Each occurs once in an election timeout.
+/// Short faults. A storm picks one of them, and injects it once per election timeout.
 const SHORT: [&str; 6] = [
     "kind = 'latency', extra_ms = [1, 1E]",
     "kind = 'slow_fsync', extra_ms = [1, 1E]",

@@ -46,7 +46,7 @@ const MINORITIES: Theme = Theme {
     ],
 };
 
-/// A follower falls behind the leader's log, and something goes wrong with its snapshot.
+/// The theme in which a follower falls so far behind that it needs a snapshot, and a fault hits that snapshot.
 const SNAPSHOTS: Theme = Theme {
     nodes: &[3, 3, 3, 4, 5],
     spares: 0,

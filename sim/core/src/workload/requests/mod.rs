@@ -80,7 +80,7 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         }
         Kind::Lease => drawing.lease_request(),
         Kind::Compact => {
-            // Some revisions are compacted already, and some do not exist yet.
+            // The chosen revision may already be compacted, or may not exist yet.
             let kept = drawing.draw.below(KEPT_REVISIONS) as i64 - 2;
             Request::Compact(Compact { revision: (known.revision - kept).max(0), physical: false })
         }
@@ -115,7 +115,7 @@ struct Drawing<'a> {
     name: String,
     options: &'a WorkloadOptions,
     known: &'a Known,
-    /// The number of values so far.
+    /// The number of values generated for this request so far. It is used to make each value unique.
     values: u64,
 }
 
@@ -143,8 +143,8 @@ impl Drawing<'_> {
         Keys { start, end: Some(end) }
     }
 
-    /// A value that no other write has, unless it is an edge case. Most are short; some are longer, up to the
-    /// scenario's limit.
+    /// Generates a value to write. It is unique in the run, unless it is an edge case. Most values are short, but some
+    /// are longer, up to the scenario's limit.
     fn value(&mut self) -> Text {
         if self.is_at_edge(60) {
             return self.draw.one_of(&edges::VALUES).into();
@@ -235,7 +235,8 @@ impl Drawing<'_> {
         self.draw.below(self.known.revision.max(1) as u64) as i64
     }
 
-    /// Keys that one branch of a transaction may write, in random order. The branch may write each key only once.
+    /// Picks random keys for one branch of a transaction to write. They are distinct, because a branch may write each
+    /// key only once. Returns no keys if `only_reads` is set.
     fn keys_to_write(&mut self, only_reads: bool) -> Vec<Text> {
         let mut left: Vec<_> = (0..self.options.keys).map(|number| self.options.key(number)).collect();
         let mut keys = Vec::new();
@@ -301,8 +302,8 @@ impl Drawing<'_> {
         Compare { keys, relation: self.draw.one_of(&relations), field }
     }
 
-    /// Picks an edge-case operand for a compare. A number equals, or nearly equals, the one that the key had when it
-    /// was last read.
+    /// Picks an edge-case operand for a compare on `key`. A version or revision operand is equal or close to the value
+    /// that clients last read for that key.
     fn operand_at_edge(&mut self, key: &Text) -> Field {
         let known = self.known.versions.get(key).cloned().unwrap_or_default();
         match self.draw.below(6) {

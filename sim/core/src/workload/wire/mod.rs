@@ -146,7 +146,8 @@ fn sorted<T: Ord>(things: impl IntoIterator<Item = T>) -> Vec<T> {
     things
 }
 
-/// The outcome of a call without an answer. A write may have been applied; a read has no effect, so it has failed.
+/// Returns the outcome of a call that got no answer. For a write it is unknown, because the write may have been
+/// applied. A read has no effect, so it counts as failed.
 pub fn unanswered(request: &Request, why: String) -> Outcome {
     if request.writes() || request.entrant().is_some() { Outcome::Unknown(why) } else { Outcome::Failed(why) }
 }

@@ -17,7 +17,7 @@ pub struct Ledger {
     applied: BTreeMap<RequestId, (Index, Revision)>,
     /// The requests that got a definite error.
     rejected: BTreeSet<RequestId>,
-    /// The members after each conf change.
+    /// The cluster's membership after each conf change, keyed by the log index of the change.
     configurations: BTreeMap<Index, Configuration>,
     /// The highest index whose effects any caller has seen.
     seen: Index,
@@ -29,7 +29,7 @@ pub struct Requests {
     ticks: u64,
     request_ticks: u64,
     conf_change_ticks: u64,
-    /// The open requests, each with its deadline in ticks.
+    /// Maps the ticket of each unanswered request to `(request, deadline in ticks)`.
     open: BTreeMap<Ticket, (Request, u64)>,
     /// The index and revision of an `Acknowledged` event whose answer has not followed yet.
     acknowledged: Option<(Index, Revision)>,

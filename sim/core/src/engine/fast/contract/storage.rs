@@ -20,11 +20,12 @@ pub struct Storage {
     hard_state: HardState,
     last_entry: (Index, Term),
     last_batch: PersistId,
-    /// The last batch with an fsync, until that batch is durable.
+    /// The id of the latest batch that needs an fsync. Cleared when that batch becomes durable.
     awaited: Option<PersistId>,
     /// The event with which the replica has announced its next batch.
     announced: Option<NodeEvent>,
-    /// The term and hash of each entry that the replica has reported as appended and not yet put into a batch.
+    /// The entries that the replica has reported as appended, but has not put into a batch yet. Maps each entry's index
+    /// to `(term, hash)`.
     appended: BTreeMap<Index, (Term, u64)>,
     /// Whether the member is a pre-candidate and has not had to wait for its disk since it became one. Only in that
     /// case must its pre-vote requests match its current log. Otherwise the requests may describe an earlier state of

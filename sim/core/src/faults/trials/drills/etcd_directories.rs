@@ -54,7 +54,7 @@ impl EtcdCluster {
         self.files.keys().all(|path| path.extension().is_none_or(|extension| extension != "snap"))
     }
 
-    /// The files of this member, with their paths inside the data directory.
+    /// Yields `(path, contents)` for each file of this member. Paths are relative to its data directory.
     pub fn files_of<'a>(&'a self, member: &'a EtcdMember) -> impl Iterator<Item = (&'a Path, &'a [u8])> {
         self.files.iter().filter_map(|(path, bytes)| Some((path.strip_prefix(&member.name).ok()?, &bytes[..])))
     }

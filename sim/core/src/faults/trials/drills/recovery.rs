@@ -49,7 +49,7 @@ struct DiskCopy<'a> {
     member: u64,
 }
 
-/// The results of the first start, which has no faults.
+/// The results of starting a member on the copied disk for the first time, without faults.
 struct FirstStart {
     /// The members and the backup that the copy served.
     served: String,
@@ -78,7 +78,8 @@ impl Fault for RecoveryDrill {
         HARMLESS
     }
 
-    /// Returns how often the copy was started.
+    /// Copies the target's disk, starts a member on the copy without faults, and then plays one script per round on it.
+    /// Returns the number of rounds plus 1 for the first start, or 0 if the copy cannot be used.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let target = injection.target();
         if injection.context.may_have_other_data(target) {

@@ -25,7 +25,7 @@ pub static BACKUPS: LazyLock<Vec<Script>> = scripts!("backups");
 #[serde(deny_unknown_fields)]
 pub struct Script {
     pub name: String,
-    /// The script's relative share of the rounds. The default is 1.
+    /// The script's weight when a script is picked at random for a round. The default is 1.
     weight: Option<usize>,
     #[serde(default)]
     pub needs: Vec<Need>,

@@ -55,7 +55,8 @@ impl Fault for TakeoverDrill {
         HARMLESS
     }
 
-    /// Returns how many clusters were taken over.
+    /// Plays rounds until all are done or the fault ends. Each round takes over one cluster. Returns the number of
+    /// rounds played.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut rounds = 0;
         while rounds < self.rounds.number() as u64 && !injection.time_left().is_zero() {

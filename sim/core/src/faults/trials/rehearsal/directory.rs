@@ -45,22 +45,23 @@ const SNAPSHOT: i64 = 5;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Changes {
-    /// Rows to put into `db`, each as bucket, key and value.
+    /// The `(bucket, key, value)` rows to put into `db`.
     rows: Vec<(String, Value, Value)>,
-    /// Rows to leave out of `db`, each as bucket and key.
+    /// The `(bucket, key)` of each row to leave out of `db`.
     without: Vec<(String, Value)>,
     /// The number of additional keys in `db`. Each has a revision of its own, and a value of 500 bytes.
     more_keys: i64,
-    /// The data of committed entries: commands, then conf changes.
+    /// The payloads of normal entries to append to the log. The entries for `conf_changes` follow them, and all are
+    /// committed.
     commands: Vec<Value>,
     conf_changes: Vec<Value>,
-    /// The records with which the WAL ends.
+    /// Extra records to append to the end of the WAL.
     records: Vec<Record>,
-    /// The nodes of the v2 store in the `.snap` file, each as path and value.
+    /// The `(path, value)` nodes of the v2 store in the `.snap` file.
     v2: Vec<(String, String)>,
     /// The bytes that replace the `raftpb.Snapshot` in the `.snap` file.
     snap: Option<Value>,
-    /// Whether detcd has made the directory for a new cluster.
+    /// Whether the directory should look as if detcd had created it when it bootstrapped a new cluster.
     bootstrapped: bool,
     /// Whether the member stays down until a step of the script starts it.
     pub starts_later: bool,
@@ -158,7 +159,7 @@ fn backend(members: &[i64], changes: &Changes) -> Backend {
         let member = json!({ "id": id, "peerURLs": [url(*id)], "name": format!("m{id}") });
         put("members", id.to_string().into(), member.to_string().into());
     }
-    // The keys are in a different order than their revisions.
+    // The XOR shuffles the keys, so that key order differs from revision order.
     let more =
         (0..changes.more_keys).map(|number| (format!("/many/with/a/long/prefix/{}", number ^ 0x55), "v".repeat(500)));
     for (revision, (key, value)) in (2..).zip([("a".to_owned(), "1".to_owned())].into_iter().chain(more)) {

@@ -56,7 +56,8 @@ impl Fault for Rehearsal {
         HARMLESS
     }
 
-    /// Returns how many scripts were played, or 0 if the time was too short for them.
+    /// Plays randomly chosen scripts. Returns how many were played, or 0 if the fault ended before all had been
+    /// started.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut left: Vec<_> = SCRIPTS.iter().collect();
         let mut draw = injection.seed.child("rehearsal", 0).draws();

@@ -16,7 +16,7 @@ pub const LOG: &str = "/data/member/wal";
 pub const SNAPSHOTS: &str = "/data/member/snap";
 pub const DB: &str = "/data/member/snap/db";
 const DIRECTORY_ID: &str = "/data/member/directory.json";
-/// Names that look like those of a member's files.
+/// Names for stray files to plant in a data directory. They resemble the names of snapshots and WAL segments.
 const STRAY_FILES: [&str; 6] = [
     "snap/old.snap",
     "snap/x-1.snap",
@@ -70,7 +70,7 @@ pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
     }
 }
 
-/// The records of a segment, each with its offset.
+/// Parses a WAL segment into `(offset, record)` pairs.
 fn records(disk: &SimDisk, segment: &Path) -> Vec<(u64, Record)> {
     let bytes = Bytes::from(disk.contents(segment).unwrap_or_default());
     let mut reader = Reader::new(&bytes, None);
@@ -115,7 +115,8 @@ fn lose_length(disk: &SimDisk, segment: &Path, draw: &mut Draw) -> String {
     format!("the length at byte {offset} of {} is 0", segment.display())
 }
 
-/// Flips a bit in the head of a page, or near a byte that is not zero.
+/// Flips a random bit of the file, either near the start of a page or near a nonzero byte. Returns a description of the
+/// damage.
 pub fn flip_bit(disk: &SimDisk, file: &Path, draw: &mut Draw) -> String {
     let bytes = disk.contents(file).unwrap_or_default();
     let used: Vec<_> = (0..bytes.len() as u64).filter(|at| bytes[*at as usize] != 0).collect();
@@ -134,7 +135,7 @@ pub fn flip_bit(disk: &SimDisk, file: &Path, draw: &mut Draw) -> String {
     format!("bit {bit} of byte {offset} of {} is wrong", file.display())
 }
 
-/// A hash of the names and bytes of the log and the snapshots.
+/// Hashes the names and contents of the WAL and snapshot files.
 pub async fn fingerprint(disk: &SimDisk) -> u64 {
     let mut hash = Xxh3::new();
     for file in [list(disk, LOG).await, list(disk, SNAPSHOTS).await].concat() {

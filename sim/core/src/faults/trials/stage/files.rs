@@ -85,7 +85,8 @@ pub async fn interrupt_install(member: &Member) {
     disk.remove_file(Path::new(DB)).expect("it has just been read");
 }
 
-/// The term and index of the newest `.snap` file that the member wrote. Fails if there are files that should be gone.
+/// Returns the term and index of the newest `.snap` file that the member wrote. Fails if there is none, or if the
+/// snapshot directory has files that the member should have removed.
 fn newest_snap(member: &Member) -> Result<(Term, Index), String> {
     let mut files = names(member.machine.disk(), SNAPSHOTS);
     files.retain(|name| !name.ends_with(".tmp"));

@@ -38,7 +38,8 @@ pub struct Member {
     pub is_learner: bool,
     pub config: Config,
     pub copy: Option<Image>,
-    /// The names in `member/snap` that came with a copy of another disk.
+    /// If this disk is a copy of another disk, the names of the files that were already in `member/snap` when it was
+    /// copied.
     pub inherited: Vec<String>,
     without_flags: Config,
     client: Arc<dyn Net>,
@@ -274,7 +275,7 @@ pub fn config(name: &str, ip: IpAddr, peer_url: &str) -> Config {
     }
 }
 
-/// The answer to [`Question::Keys`].
+/// Formats the answer to [`Question::Keys`]: the number of keys, and a hash of the keys and values.
 pub fn describe_keys(keys: &BTreeMap<String, String>) -> String {
     format!("{} keys (hash {:x})", keys.len(), xxh3_64(format!("{keys:?}").as_bytes()))
 }

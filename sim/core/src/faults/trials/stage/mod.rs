@@ -141,7 +141,8 @@ impl<'a> Stage<'a> {
         self.names.iter().rev().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
     }
 
-    /// Plays one step and returns its result, preceded by a remark if it took too much or too little time.
+    /// Plays one step on `members[at]`, and returns its result. If the step's duration was outside `takes_ms`, the
+    /// result gets a prefix that says so.
     async fn play_step(&mut self, at: usize, step: &Step) -> String {
         let begun = SimTime::current().now();
         let told = match &step.act {

@@ -36,8 +36,8 @@ pub enum Backup {
     OfRunningMember,
 }
 
-/// Writes the restored directory of one member. The index is the same for every backup, so Raft sees no difference
-/// between them.
+/// Writes the data directory of `all[at]` as if it had been restored from `backup`. Every kind of backup gives the same
+/// log index, so Raft cannot tell that members were restored from different backups.
 pub async fn write(all: &[Member], at: usize, backup: Backup) {
     let initial = |Member { config, .. }: &Member| {
         membership::Member::initial(&config.name, config.advertise_peer_urls.clone(), "drill")

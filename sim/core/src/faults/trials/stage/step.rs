@@ -40,7 +40,7 @@ pub struct Step {
     unknown: toml::Table,
 }
 
-/// The members that play a step, one after the other.
+/// Selects the members on which a step is played. If there are several, they take turns.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum On {
@@ -176,8 +176,8 @@ pub fn validate(script: &str, steps: &[Step]) {
     }
 }
 
-/// Makes all random choices. Returns the actions and exchanges to play, each with its number in the script, such as
-/// `2.1`.
+/// Flattens a script into the actions and requests to play, making all its random choices. Returns `(step number,
+/// step)` pairs. A nested step has a number such as `2.1`.
 pub fn unfold<'a>(steps: &'a [Step], draw: &mut Draw) -> Vec<(String, &'a Step)> {
     let mut played = Vec::new();
     for (number, step) in (1..).zip(steps) {
@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    /// Every way in which these steps can be played, each as the numbers of the played steps.
+    /// Unfolds the script with 50 seeds, and returns the distinct sequences of step numbers, such as `1 2.1`.
     fn ways(steps: &str) -> Vec<String> {
         let steps: Vec<Step> = read_scripts("test", &format!("scripts = [{steps}]"));
         validate("test", &steps);
