@@ -48,7 +48,7 @@ enum Command {
     ListScenarios,
 }
 
-/// Adds the nearest name to an error about a command, an option or a value.
+/// Adds a "did you mean" suggestion to an error about an unknown command, option or value.
 fn suggest(error: &mut clap::Error) {
     let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let all = Args::command();

@@ -20,7 +20,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The signals that wait to be sent, each with its receiver. `None` stands for the first process.
+    /// The signals that have not been sent yet, as `(receiving pid, signal)`. A pid of `None` means the first process.
     signals: Vec<(Option<i32>, i32)>,
     /// Maps the id of each real process to the id that the guest sees. An entry is removed before the host can reuse
     /// the real id for another process.
@@ -71,8 +71,8 @@ impl Control {
         TICK * self.0.state.lock().processes.keys().filter_map(ticks).sum()
     }
 
-    /// Kills the real processes, and waits until they are gone. Any thread may do that, even while the guest blocks
-    /// another thread.
+    /// Kills the real processes, and waits until they are gone. Any thread may call this, even while the guest is
+    /// blocking the thread that runs it.
     pub fn abandon(&self) {
         let processes = mem::take(&mut self.0.state.lock().processes);
         processes.into_keys().for_each(kill_and_reap);
@@ -103,7 +103,7 @@ impl Control {
     }
 }
 
-/// Ends a real process. It leads a process group of its own, so a wait for that group reaps each of its threads.
+/// Kills and reaps a real process. It leads its own process group, so waiting for that group reaps all its threads.
 fn kill_and_reap(real: i32) {
     // SAFETY: the calls touch no memory.
     unsafe {

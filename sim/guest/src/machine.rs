@@ -79,11 +79,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// Returns the address of the other end.
     fn peer(&self) -> SocketAddrV4;
 
-    /// Is ready if a write would not have to wait.
+    /// Returns `Ready` if a write would not block.
     fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// Is ready once the connection was reset or has timed out. Unlike a read, it also reports a failure that follows
-    /// the other end's orderly close.
+    /// Returns `Ready` once the connection has been reset or has timed out. Unlike a read, it also reports a failure
+    /// that happens after the peer has closed gracefully.
     fn poll_failure(&mut self, cx: &mut Context<'_>) -> Poll<io::Error>;
 
     /// Chooses whether the other end gets a reset in place of an orderly close, when this end is dropped or its
@@ -131,8 +131,8 @@ pub struct SystemCall {
     /// The id of the calling thread, as the guest sees it.
     pub thread: i32,
     pub name: &'static str,
-    /// The arguments, for a reader. They are not compared or hashed, because one that the call ignores may hold
-    /// anything.
+    /// The arguments, formatted for display. They are not compared or hashed, because an unused argument may hold
+    /// garbage.
     pub arguments: Box<str>,
     /// The call's result, which is negative for an error.
     pub result: i64,

@@ -42,7 +42,7 @@ segment_bytes = 65_536
 checkpoint_bytes = 65_536
 limits.log_tail_bytes = 65_536
 "#;
-/// The writes in a simulated day, which makes about a thousand in a month.
+/// The number of writes per simulated day. This gives about a thousand per month.
 const WRITES_PER_DAY: u32 = 34;
 /// The time that a member has to answer a write before the next member is tried.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

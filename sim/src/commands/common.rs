@@ -21,7 +21,7 @@ use super::interruption::end_with_parent;
 
 /// The folder in which runs are saved.
 pub const RUNS: &str = "reports/runs";
-/// The exit code for a wrong command line, or a wrong file that it names.
+/// The exit code for an invalid command line or input file.
 pub const EXIT_USAGE: u8 = 64;
 
 /// The options that name one run.

@@ -16,7 +16,7 @@ use detcd_sim_core::{
 
 use super::common::{ForkOptions, RunOptions, child, usage_error};
 
-/// The number of equal events that are shown before the first difference.
+/// The number of matching events that are shown as context before the first difference.
 const EVENTS_BEFORE: usize = 5;
 
 /// Check that a run is deterministic, by running the same seed three times
@@ -132,7 +132,8 @@ fn report(file: &Path, seed: u64, hashes: &[String], runs: &[(&str, PathBuf); 3]
     1
 }
 
-/// Returns the first line in which two traces differ, after some equal lines.
+/// Describes the first event at which two trace files differ, with a few preceding events as context. Returns `None` if
+/// the traces match.
 fn first_difference(one: &Path, other: &Path) -> std::io::Result<Option<String>> {
     let mut lines = [BufReader::new(File::open(one)?).lines(), BufReader::new(File::open(other)?).lines()];
     let mut before: Vec<String> = Vec::new();

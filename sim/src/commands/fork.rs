@@ -173,7 +173,8 @@ impl Counts {
     }
 }
 
-/// Returns the faults between these times that can be dropped. A membership change cannot be dropped once it has begun.
+/// Like [`faults_between`], but returns only the faults that can be dropped. This excludes membership changes that
+/// began before `from`.
 fn droppable_faults(plan: &Plan, run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = faults_between(run, from, end);
     let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;
@@ -192,8 +193,7 @@ fn faults_after(plan: &Plan, run: &Run, end: Nanos) -> Vec<String> {
     planned.map(|planned| planned.id.to_string()).filter(|id| !begun.contains(&**id)).collect()
 }
 
-/// Returns the faults that are active at some moment between these times. The map has each fault's id, with its start
-/// time and its name.
+/// Returns the faults that are active at any time between `from` and `end`, as a map from id to `(start time, name)`.
 fn faults_between(run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = BTreeMap::new();
     for stamped in run.history.iter().take_while(|stamped| stamped.at < end) {

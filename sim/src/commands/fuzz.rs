@@ -81,7 +81,8 @@ fn fuzz(reader: &'static Reader, seed: u64, args: &Args) -> Result<(), String> {
     Ok(())
 }
 
-/// Feeds the inputs to a reader. Returns how many it accepted, and the most memory that any of them needed.
+/// Feeds the inputs to a reader, and keeps the current input's number in `present`. Returns the number of accepted
+/// inputs, and the peak memory use in bytes.
 fn try_inputs(reader: &Reader, seed: u64, args: &Args, present: &AtomicU64) -> Result<(u64, usize), String> {
     let (mut accepted, mut memory_bytes) = (0, 0);
     for number in args.first..args.first.saturating_add(args.inputs) {
@@ -94,7 +95,7 @@ fn try_inputs(reader: &Reader, seed: u64, args: &Args, present: &AtomicU64) -> R
     Ok((accepted, memory_bytes))
 }
 
-/// Saves the input, and says how to repeat the failure.
+/// Saves the failing input, and returns a message that says how to reproduce the failure.
 fn failure(reader: &Reader, seed: u64, number: u64, why: &str) -> String {
     let (name, program) = (reader.name, program::name());
     let path = Path::new(RUNS).join(format!("fuzz-{name}-{seed}-{number}"));

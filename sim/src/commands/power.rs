@@ -51,7 +51,7 @@ pub struct Args {
 
 /// The number of seeds to try in each of a bug's other scenarios, if the swarm does not find the bug.
 const OTHER_SEEDS: u64 = 20;
-/// A bug that is found within this many runs gets no row of its own.
+/// A bug that is found within this many runs is not given its own row in the report's table.
 const FEW_RUNS: u64 = 5;
 
 /// Describes the search that found a bug.
@@ -158,7 +158,8 @@ impl Row {
     }
 }
 
-/// Shrinks the runs that found these bugs, one after another, each on all cores.
+/// Shrinks the swarm run that found each bug, and returns a Markdown report. The runs are shrunk one at a time, using
+/// all cores.
 fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     let mut out = format!(
         "`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a bug, and shrinks it on all \

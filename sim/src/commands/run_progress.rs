@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 
 use super::common::progress_bar;
 
-/// The time after which the speed of a run counts as known.
+/// How long a run must have been going before its speed is used to estimate the remaining time.
 const MEASURED: Duration = Duration::from_secs(3);
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
 /// A warning is printed if the estimated remaining time reaches this threshold.

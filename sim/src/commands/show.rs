@@ -122,7 +122,7 @@ pub fn main(args: &Args) -> u8 {
     0
 }
 
-/// Asks for moments until there is an empty line.
+/// Repeatedly prompts the user for a moment of the run and passes it to `show`. An empty line ends the loop.
 fn ask(mut show: impl FnMut(Place)) {
     let mut lines = io::stdin().lock().lines();
     loop {

@@ -4,7 +4,7 @@
 //! checker and cause. First the run is cut off at the violation, because nothing later can have led to it. Then faults
 //! are left out, the last ones first, because everything before them stays the same. Then it tries to leave out each
 //! remaining fault with different luck, meaning another order of tasks or another seed. See
-//! [`luck`](super::significance).
+//! [`significance`](super::significance).
 use std::{
     collections::HashSet,
     fs,
@@ -370,8 +370,8 @@ impl Shrinking<'_> {
         Rate { failing: self.failing(&repros, false).len() as u64, runs: repros.len() as u64 }
     }
 
-    /// Returns the position and the summary of each candidate that fails as the first run did. If `one_is_enough`, no
-    /// further candidate is started after the first such failure.
+    /// Runs the candidates, and returns the index and summary of each one that reproduces the original failure. With
+    /// `one_is_enough`, no further candidate is started after the first such failure.
     fn failing(&mut self, candidates: &[Repro], one_is_enough: bool) -> Vec<(usize, Summary)> {
         let (dir, ends) = (&self.dir, self.ends);
         // If the failure occurs before the faults end, the candidates need only a short recovery phase.

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
-/// One run in this many is executed twice.
+/// One run in this many is executed twice, to check that it is deterministic.
 const REPEATED: u64 = 20;
 /// The names of TOML files that may lie next to scenarios without being scenarios. Any other TOML file must be a
 /// scenario, so that none is left out unnoticed.
@@ -215,7 +215,7 @@ fn sweep(args: &Args) -> Result<u8, String> {
     };
     let report_so_far = || {
         bar.finish_and_clear();
-        // Ctrl-C may have ended the reader of a pipe, too, so errors are ignored.
+        // Ignore write errors, because Ctrl-C may also have killed the process that reads this output.
         let _ = writeln!(io::stderr(), "{}: the sweep was interrupted", program::name());
         if !args.json {
             let _ = write!(io::stdout(), "{}", terminal(&sweep.lock().totals, &saved_runs));

@@ -49,7 +49,8 @@ fn file(requests: usize, large_puts: usize) -> Vec<u8> {
     Writer::new(View::new(state)).next_chunk(usize::MAX).expect("one chunk")
 }
 
-/// Changes bytes near nonzero ones, because most of a page is zeros.
+/// Corrupts a few bytes of the file, and occasionally truncates it. It picks places near nonzero bytes, because most of
+/// a page is zeros.
 fn damage(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let mut file = sample.to_vec();
     for _ in 0..draw.one_of(&[1, 1, 2, 4]) {

@@ -49,7 +49,7 @@ fn excesses() -> Vec<Vec<u8>> {
     let voters =
         [1, 2, 9].into_iter().fold(mutate::field(1, &vec![1; 16 << 20]), |inner, tag| mutate::field(tag, &inner));
     let groups = [vec![15 << 3 | 3; DEPTH], vec![15 << 3 | 4; DEPTH]].concat();
-    // A transaction whose only operation is a transaction, and so on.
+    // Build deeply nested transactions, in which each transaction's only operation is the next one.
     let txn = (0..DEPTH / 10).fold(Vec::new(), |inner, _| mutate::field(2, &mutate::field(4, &inner)));
     vec![empty_entries, voters, groups, message(MessageType::MsgApp, vec![entry(3, mutate::field(6, &txn))])]
 }

@@ -14,7 +14,7 @@ use detcd_node::api::json::{self, ObjectEnd};
 
 use super::{Reader, mutate, nested};
 
-/// Each row has the method, its field number in a log entry, and a request.
+/// The sample requests. Each row is `(gRPC method, protobuf field number in a log entry, JSON body)`.
 const REQUESTS: [(&str, u32, &str); 14] = [
     ("Lease/LeaseGrant", 8, r#"{"TTL":"60","ID":7}"#),
     ("KV/Put", 4, r#"{"key":"YQ==","value":"Yg==","lease":"7","prev_kv":true}"#),
@@ -65,7 +65,7 @@ pub fn new_log() -> Recovered {
     bootstrap_log(&[member(1), member(2)])
 }
 
-/// Returns all requests, as the entries of term 2 that follow [`new_log`].
+/// Encodes each sample request as a log entry of term 2. The entries continue the log from [`new_log`].
 pub fn entries() -> Vec<Entry> {
     let entry = |(number, (_, tag, text)): (usize, &(&str, u32, &str))| {
         let request = to_protobuf(number, text.as_bytes()).expect("the samples are valid");

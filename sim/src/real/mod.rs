@@ -95,7 +95,7 @@ pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> 
     failure.lock().take().map_or(Ok(run), Err)
 }
 
-/// Runs the plan against guests. A run that fails is repeated, as with any guests.
+/// Runs the plan with the members as guests. A failing run is repeated to check that it is deterministic.
 pub fn run_guests(plan: &Plan, binary: &Path) -> Run {
     let execute = |plan: &Plan| {
         let binary = binary.to_owned();
@@ -180,7 +180,8 @@ fn visible_calls(options: &WorkloadOptions) -> WorkloadOptions {
     WorkloadOptions { mix: Mix { put: mix.put.max(1), ..mix }, range_stream_percent: 0, ..options.clone() }
 }
 
-/// Records the role of a member whenever it has changed, for the page and for the choice of targets.
+/// Polls a member's Raft role and records each change. The roles are shown in the HTML report, and are used to choose
+/// the targets of faults.
 async fn follow_role(node: NodeNumber, net: Arc<dyn Net>, machines: Arc<Mutex<dyn Members>>, recorder: Recorder) {
     let mut known = None;
     loop {

@@ -12,9 +12,9 @@ use detcd_oracle::checkers::{CHECKED, Checker, Finding, NOTHING, Violation};
 
 #[derive(Default)]
 pub struct Agreement {
-    /// The hash of each entry by index and term, with the first node that had it.
+    /// Maps `(index, term)` to the entry's hash and the first node that reported the entry.
     entries: BTreeMap<(u64, u64), (u64, NodeNumber)>,
-    /// The state by index, with the first node that had it.
+    /// Maps a log index to the state after that entry, and the first node that reported that state.
     states: BTreeMap<u64, (State, NodeNumber)>,
     applied: BTreeMap<NodeNumber, u64>,
 }

@@ -98,8 +98,9 @@ fn leases_of(request: &Request) -> Vec<i64> {
     }
 }
 
-/// Writes the field `calls`. The leases that the requests use are granted first. To give each checker some work, one
-/// more lease expires, and each node must serve writes and reads after the faults.
+/// Formats the scenario's `calls` field from `requests`, which are `(time in microseconds, node, request)`. It first
+/// grants the leases that the requests use. So that every checker has something to check, it also adds a lease that
+/// expires, and writes and reads on each node after the faults.
 fn calls(requests: Vec<(u64, usize, Request)>, nodes: usize, election_us: u64, run_us: u64) -> String {
     let leases: BTreeSet<_> = requests.iter().flat_map(|(.., request)| leases_of(request)).collect();
     let grants = leases.into_iter().map(|lease| Grant { lease, ttl: 60 }).chain([Grant { lease: i64::MAX, ttl: 1 }]);

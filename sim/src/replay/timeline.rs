@@ -58,8 +58,8 @@ fn event(node: NodeNumber, seen: &Seen) -> Option<Event> {
     }
 }
 
-/// The delay of one message: the sender's and the receiver's index in the list of members, and the time of arrival
-/// minus the time of sending, in microseconds. Each time is read from that member's own clock.
+/// The apparent delay of one message, as `(sender, receiver, microseconds)`. The first two are indexes into the list of
+/// members. The third is the arrival time on the receiver's clock minus the send time on the sender's clock.
 type Delay = (usize, usize, i64);
 
 /// Returns the delays of the messages that were sent once and received once. Other messages cannot be matched up, such

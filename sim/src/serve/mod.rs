@@ -50,7 +50,7 @@ const OPERATOR_NUMBER: u64 = 200;
 const OUTSIDE_NUMBER: u64 = 201;
 /// A time that is longer than any run.
 const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// A member may always exit because it was removed, since clients can remove members.
+/// The exits that are always allowed. Real clients may remove a member at any time, which makes it exit.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
 /// The checkers that `serve` uses. They need either no client calls, or only the few simulated calls at the end of the
 /// run.

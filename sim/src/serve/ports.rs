@@ -23,7 +23,7 @@ use tokio::{
 
 use super::{Answer, Command, Request};
 
-/// Bytes that wait between a real connection and a simulated one, in each direction.
+/// The size of the buffer between a real connection and its simulated counterpart, in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// The exit code after an interrupt. As in a shell, it is 128 plus the number of SIGINT.
@@ -72,7 +72,7 @@ impl Ports {
         url(&self.control)
     }
 
-    /// Calls `announce` as soon as the cluster serves. From then on clients are accepted, until the process ends.
+    /// Calls `announce` as soon as the cluster is ready, and then accepts clients until the process ends.
     pub fn serve(
         self,
         requests: Requests,

@@ -1,7 +1,7 @@
 //! Facts about what members have done.
 use detcd_core::types::{Digest, Index, MemberId, Term};
 
-/// Something that stays true once it has happened.
+/// Something that a member has done, such as voting or committing an entry. A fact stays true in all later states.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Fact {
     Led {

@@ -299,7 +299,7 @@ impl Running {
         Ok(())
     }
 
-    /// Checks that the message promises nothing that a crash could undo.
+    /// Records an outgoing message. Fails if it relies on a term, a vote or an entry that is not on disk yet.
     fn send(&mut self, message: Message) -> Result<(), String> {
         let (kind, term, durable) = (message.kind(), message.term(), &self.member.disk.durable);
         let candidate = match kind {

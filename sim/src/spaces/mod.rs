@@ -33,7 +33,8 @@ pub struct Space {
     pub crashes: u8,
     /// The calls that may be made. Each is made at most once, at any moment.
     pub calls: &'static [Call],
-    /// The members whose fsyncs are events of their own. The fsyncs of other members complete at once.
+    /// The members whose fsyncs complete as separate events in the search. The fsyncs of other members complete at
+    /// once.
     pub slow_disks: &'static [u8],
     /// The bugs that a search of this space must find.
     pub bugs: &'static [InjectedBug],

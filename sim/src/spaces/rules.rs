@@ -3,7 +3,7 @@ use detcd_core::types::{Index, MemberId, Term};
 
 use super::{facts::Fact, member::Member};
 
-/// Checks a fact that has just become true. Returns the rule that is broken.
+/// Checks a new fact against the earlier facts and the members' states. The error describes the violation.
 pub fn check_new<'a>(new: &Fact, earlier: impl Iterator<Item = &'a Fact>, members: &[&Member]) -> Result<(), String> {
     for old in earlier {
         match (old, new) {

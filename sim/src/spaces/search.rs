@@ -182,7 +182,8 @@ fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explo
     }
 }
 
-/// Returns the members after n1 was elected and all messages have arrived, and the facts that arose on the way.
+/// Builds the initial state by electing n1 and delivering all messages. Returns the members, and the facts that the
+/// election produced.
 fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
     let setting = Setting { bug: None, slow_disks: &[] };
     let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());

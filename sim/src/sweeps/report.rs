@@ -102,7 +102,7 @@ pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
     report.to_string()
 }
 
-/// Returns commands with which GitHub Actions shows the failures beside the scenario files.
+/// Returns the GitHub Actions workflow commands that annotate the scenario files with their failures.
 pub fn annotations(totals: &Totals) -> String {
     // Line breaks are escaped, because one would end the GitHub Actions command.
     let escape = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");

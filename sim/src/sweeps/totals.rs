@@ -36,7 +36,7 @@ pub struct Scenario {
 #[derive(Default)]
 pub struct Group {
     pub runs: u64,
-    /// The number of runs that were different when they were repeated.
+    /// The number of runs that behaved differently when repeated with the same seed.
     pub unrepeatable: u64,
     /// The smallest of these runs, sorted by size. There is at least one.
     pub kept: Vec<Summary>,
@@ -98,8 +98,8 @@ impl Totals {
     }
 }
 
-/// Returns the size by which failing runs are ranked. The fewer faults and the earlier the violation, the sooner its
-/// cause is found.
+/// Returns the key by which failing runs are ranked: `(injected faults, time of the violation in milliseconds)`. A run
+/// with a smaller key is easier to debug.
 fn size(summary: &Summary) -> (u64, u64) {
     let faults = summary.faults.iter().map(|stats| stats.injected).sum();
     (faults, summary.failures.first().and_then(|failed| failed.at_ms).unwrap_or(summary.simulated_ms))

@@ -189,7 +189,7 @@ impl ClockState {
         self.local_then + Duration::from_nanos(scaled as u64)
     }
 
-    /// The true time that passes while the clock counts `local`. It is rounded up, so that no sleep ends early.
+    /// Converts a duration on this clock to true time. It rounds up, so that no sleep ends early.
     fn true_time(&self, local: Duration) -> Duration {
         let scaled = (local.as_nanos() * MILLION as u128).div_ceil((MILLION + self.drift_ppm()) as u128);
         Duration::from_nanos(u64::try_from(scaled).unwrap_or(u64::MAX))

@@ -48,8 +48,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The host of a new process. `incarnation` counts the processes of this machine. From now on, the disk and network
-    /// handles of earlier processes return errors.
+    /// Creates the `Host` for a new process. `incarnation` is the process's sequence number on this machine. From now
+    /// on, the disk and network handles of earlier processes return errors.
     pub fn host(&self, incarnation: u64, config: &Config) -> Host {
         self.disk.evict(&mut self.seed.child("evicted", incarnation).rng());
         Host {
@@ -87,9 +87,9 @@ struct ObservedProbe {
 }
 
 impl Probe for ObservedProbe {
-    /// Whenever the node reports a batch as persisted, checks against the disk that this is true. The whole WAL must be
-    /// durable at that moment, because the next start reads every segment that exists. Files that the process has
-    /// removed do not matter.
+    /// Passes the event to the observer. If the node reports a batch as persisted, first checks that the whole WAL is
+    /// durable, because the next start reads every segment that exists. Files that the process has removed do not
+    /// matter.
     fn note(&self, event: NodeEvent) {
         let Machine { number, disk, observer, .. } = &self.machine;
         if let NodeEvent::Persisted { persist } = event

@@ -131,7 +131,7 @@ impl IsolatedMachine {
         });
     }
 
-    /// Waits until the process has made enough progress, or has ended, or the time is over.
+    /// Waits for up to `time` until `is_far_enough` returns true or the process ends, and returns its progress.
     pub async fn wait(&self, time: Duration, is_far_enough: impl Fn(&Progress) -> bool) -> Progress {
         let clock = SimTime::current();
         let until = clock.now() + time;

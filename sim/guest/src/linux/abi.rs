@@ -13,7 +13,7 @@ pub enum Halt {
     Errno(i32),
     /// The call fails with this `errno`, because the simulator lacks something that Linux has.
     Refused(i32),
-    /// The call waits, and is answered again from the start when the wait is over.
+    /// The call blocks. Its handler runs again from the start when the wait is over.
     Wait,
     /// The host cannot go on running the guest.
     Broken(Box<Error>),
@@ -26,8 +26,8 @@ impl From<Error> for Halt {
 }
 
 impl From<io::Error> for Halt {
-    /// Passes an error of the host on to the guest. The host's own limits are not passed on, because the guest's
-    /// program would be blamed for them.
+    /// Passes a host error on to the guest, unless it means that the host has reached a resource limit. The guest's
+    /// program would be wrongly blamed for such an error.
     fn from(error: io::Error) -> Halt {
         let lost = |advice: &str| Error::Lost(format!("the host reports: {error}; {advice}")).into();
         match error.raw_os_error() {
@@ -109,7 +109,7 @@ pub fn until_zero(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// Cuts the bytes, or fills them up with zeros, to this length.
+/// Truncates or zero-pads `bytes` to `len`.
 pub fn padded(bytes: &[u8], len: usize) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     bytes.resize(len, 0);

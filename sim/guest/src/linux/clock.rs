@@ -47,7 +47,7 @@ impl Clock {
         self.now_ns.wrapping_add(self.wall_offset_ns)
     }
 
-    /// Reads a clock for a process that has been busy for `cpu_ns`.
+    /// Reads a clock. `cpu_ns` is the calling process's CPU time, which is the value of the CPU clock.
     pub fn read(&self, clock: ClockKind, cpu_ns: u64) -> u64 {
         match clock {
             ClockKind::Monotonic => self.now_ns,
@@ -56,7 +56,7 @@ impl Clock {
         }
     }
 
-    /// Returns the time until a deadline of a process that has been busy for `cpu_ns`, or 0 if it has passed.
+    /// Returns the time until `deadline`, or 0 if it has passed. `cpu_ns` is the current value of the CPU clock.
     pub fn left_ns(&self, deadline: Deadline, cpu_ns: u64) -> u64 {
         deadline.ns.saturating_sub(self.read(deadline.clock, cpu_ns))
     }
@@ -76,7 +76,7 @@ impl ClockKind {
     }
 }
 
-/// The two C structs for a time. Both have seconds and a fraction, and the value is the fraction's unit in nanoseconds.
+/// Selects `struct timespec` or `struct timeval`. The discriminant is the unit of the sub-second field, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
 pub enum TimeFormat {
     Timespec = 1,

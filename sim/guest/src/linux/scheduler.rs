@@ -20,12 +20,12 @@ use crate::{Error, Exit};
 
 /// On average, the scheduler chooses a thread anew once in this many steps, even if the current thread could continue.
 const STEPS_PER_SWITCH: usize = 16;
-/// One in this many starts of a machine is a busy one, on which threads are now and then held back.
+/// One in this many boots simulates a busy machine, on which the scheduler occasionally delays a thread.
 const STARTS_PER_BUSY: usize = 4;
-/// On a busy machine, a thread is held back once in this many steps, for up to this long.
+/// On a busy machine, a thread is delayed once in this many steps, for up to `HOLD_NS_MAX`.
 const STEPS_PER_HOLD: usize = 2_000;
 const HOLD_NS_MAX: usize = 20_000_000;
-/// The simulated time for which a thread has been busy when it is preempted.
+/// The simulated CPU time that is charged to a thread when it is preempted.
 const TIME_SLICE_NS: u64 = 100_000;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
@@ -187,7 +187,8 @@ impl Scheduler {
 
     /// Runs the current thread until its next call or trap. Each time that it reads the clock, the clock advances.
     fn run(&mut self) -> Result<(), Error> {
-        // A thread that spins on `rdtsc` lets others run after as many reads as one that spins on another clock.
+        // Limit the emulated `rdtsc` instructions like other clock reads, so that a thread that spins on them lets
+        // others run.
         for _ in 0..READS_MAX {
             let kernel = &mut self.kernel;
             let tid = kernel.tid;

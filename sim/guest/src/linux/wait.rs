@@ -18,7 +18,7 @@ pub trait Waiter {
     fn wake(self: Rc<Self>);
 }
 
-/// A waiter stays in a queue until the waiter is dropped.
+/// The waiters of one object, each with the events that it waits for. A waiter stays queued until it is dropped.
 #[derive(Default)]
 pub struct WaitQueue(RefCell<Vec<(Weak<dyn Waiter>, Events)>>);
 
@@ -42,7 +42,7 @@ impl WaitQueue {
 pub struct Wakeup(Cell<bool>);
 
 impl Wakeup {
-    /// Returns a waiter that is in this queue.
+    /// Creates a waiter for `events`, and adds it to `queue`.
     pub fn on(queue: &WaitQueue, events: Events) -> Rc<Wakeup> {
         let wakeup = Rc::<Wakeup>::default();
         wakeup.join(queue, events);

@@ -74,8 +74,8 @@ pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[I
     if options.is_monitored { monitored(number, config) } else { config }
 }
 
-/// Gives one process its own random values for the flags that may differ between members. No value breaks an assumption
-/// that the checkers derive from the scenario's settings.
+/// Randomizes, for one process, the flags that may differ between members. The values stay within what the checkers
+/// assume from the scenario's settings.
 pub fn vary(config: &mut Config, is_first_process: bool, draw: &mut Draw) {
     // Only a machine's first process may get a lower learner limit. A member refuses to start if its cluster has more
     // learners than its limit, and a new cluster has no learners.

@@ -57,14 +57,14 @@ pub struct ClusterOptions {
     pub signs_tokens: bool,
     pub pre_vote: bool,
     pub learners_max: usize,
-    /// Whether each process gets flags of its own, see `flags::vary`.
+    /// Whether some flags are randomized separately for each process. See `flags::vary`.
     pub varies_flags: bool,
     pub drift_ppm_max: u32,
     /// The time for which a process is busy with each turn of its event loop. The process does nothing else meanwhile.
     pub turn: Delay,
     /// The duration of a computation that the node runs in a background thread.
     pub computation: Duration,
-    /// The client URL that the member of each machine advertises, if it is not the one at which the member listens.
+    /// For each machine, a client URL that its member advertises instead of the URL on which it listens.
     pub advertised: Vec<String>,
 }
 
@@ -267,7 +267,7 @@ impl Cluster {
         create_root(&node.machine);
     }
 
-    /// Whether the flags of this machine's member are those with which the cluster was bootstrapped.
+    /// Returns whether this machine's member is configured with `--initial-cluster-state=new`.
     pub fn has_initial_flags(&self, number: NodeNumber) -> bool {
         self.node(number).state.lock().config.initial_cluster_state == ClusterState::New
     }
@@ -299,7 +299,8 @@ impl Cluster {
         self.node(number).state.lock().apart.as_ref().is_some_and(Unobserved::has_cluster)
     }
 
-    /// From now on a process with the flags of a new cluster does not ask the others whether a cluster exists.
+    /// From now on, a process with `--initial-cluster-state=new` skips asking its peers whether the cluster already
+    /// exists.
     pub fn never_ask_others(&self) {
         self.nodes.iter().for_each(|node| node.state.lock().asks_nobody = true);
     }
@@ -455,7 +456,7 @@ fn create_root(machine: &Machine) {
 }
 
 impl Node {
-    /// Starts a process at once if the machine has an initial member.
+    /// Creates the node for a machine. If its member belongs to the initial cluster, also starts its process.
     fn build(machine: Machine, config: Config, options: &ClusterOptions, wrap: Wrap) -> Node {
         let own = config.initial_cluster.iter().find(|member| member.name == config.name);
         let first_member =

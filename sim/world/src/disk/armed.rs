@@ -30,7 +30,8 @@ impl Paths {
     }
 }
 
-/// The operations to which a fault applies. What counts is when an operation takes effect, not when it is called.
+/// Limits a fault to a number of operations or to a period. An operation is matched when it takes effect, not when it
+/// is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultSpan {
     /// The next matching operations, up to this number.
@@ -143,9 +144,9 @@ impl Faults {
         self.ignored_one_in > 0 && self.syncs.is_multiple_of(self.ignored_one_in)
     }
 
-    /// The `errno` with which this operation fails, if it does. Every matching fault with an end time counts the
-    /// operation as affected. A fault that is limited to a number of operations is not used up if another fault already
-    /// makes this operation fail.
+    /// Returns the `errno` if a fault makes this operation fail. Every fault that applies counts the operation as
+    /// affected, except that a `FaultSpan::Next` fault is not used up if an earlier fault has already failed the
+    /// operation.
     pub fn error_for(&mut self, io: IoKind, paths: &[&str], at: Duration) -> Option<i32> {
         let mut error = None;
         for fault in &mut self.errors {
@@ -163,7 +164,7 @@ impl Faults {
         self.limits.iter().map(|limit| limit.bytes).min()
     }
 
-    /// Counts an operation that found no space, against the fault with the smallest limit.
+    /// Attributes an out-of-space failure to the fault with the smallest capacity limit.
     pub fn count_full(&mut self) {
         if let Some(limit) = self.limits.iter_mut().min_by_key(|limit| limit.bytes) {
             limit.affected += 1;

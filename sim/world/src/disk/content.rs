@@ -195,8 +195,8 @@ impl Content {
         dropped
     }
 
-    /// Returns the data that the first `count` pending changes write, split by sectors. Data that a later resize has
-    /// cut off is left out.
+    /// Returns the data written by the first `count` pending changes, as `(file offset, bytes)` pieces that are split
+    /// at sector boundaries. Data that a later resize has cut off is left out.
     fn surviving_writes(&self, count: usize) -> Vec<(u64, &[u8])> {
         let (mut parts, mut end) = (Vec::new(), u64::MAX);
         for (number, change) in self.pending.iter().enumerate().rev() {
@@ -301,8 +301,9 @@ impl Content {
         lost
     }
 
-    /// Makes the first `lengths` pending changes of the file's length durable. For each sector, also makes as many of
-    /// its first pending writes durable as `versions` says. Drops all other pending changes.
+    /// Applies the outcome of a power loss. `versions` maps each sector to how many of its pending writes survive,
+    /// counted from the oldest. A length change survives if it is among the first `lengths` pending changes. Everything
+    /// else that is pending is dropped.
     fn keep_versions(&mut self, mut versions: BTreeMap<u64, u64>, lengths: usize) {
         let (mut durable, pending) = (mem::take(&mut self.durable), mem::take(&mut self.pending));
         let mut len = durable.len();
@@ -402,7 +403,7 @@ mod tests {
         bytes.chunks(SECTOR as usize).map(|sector| sector[0] as char).collect()
     }
 
-    /// Everything that a power loss can leave, found with many seeds.
+    /// Simulates a power loss on the result of `make` with 3,000 seeds, and returns the distinct outcomes.
     fn outcomes(make: impl Fn() -> Content) -> BTreeSet<String> {
         let lose = |seed| {
             let (mut content, mut rng) = (make(), Seed(seed).rng());

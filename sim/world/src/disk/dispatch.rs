@@ -63,7 +63,7 @@ impl DiskState {
         }
     }
 
-    /// The cost of an operation. Stalls delay only operations that change the medium.
+    /// Returns the cost of an operation. `changes` says whether it changes the medium, in which case stalls delay it.
     fn cost(&self, changes: bool, duration: Duration) -> Cost {
         Cost { duration, stalled_until: changes.then_some(self.faults.stalled_until) }
     }

@@ -99,7 +99,8 @@ struct Shared {
 }
 
 impl Shared {
-    /// Runs `f` on the current state, then reports the resulting events, then calls the callbacks of a crash point.
+    /// Runs `f` on the disk's state and reports the resulting events. If a crash point was reached, also runs its
+    /// callback.
     fn with<R>(&self, f: impl FnOnce(&mut DiskState, Duration) -> R) -> R {
         let (result, events, callbacks) = {
             let mut state = self.state.lock();

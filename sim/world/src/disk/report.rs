@@ -59,7 +59,7 @@ pub struct DiskStats {
     pub crashes: u64,
     /// Operations that were in flight when their process ended.
     pub aborted_ops: u64,
-    /// Sectors that did not keep their last version in a power loss.
+    /// Sectors whose latest write was destroyed by a power loss.
     pub sectors_lost: u64,
     /// Creates, renames and removes that a power loss has undone.
     pub entries_lost: u64,
@@ -117,7 +117,7 @@ pub enum DiskEvent {
         before: bool,
         kind: StepKind,
     },
-    /// A write was misdirected. These are the whole sectors that it wrote.
+    /// A write was misdirected. The fields describe the whole sectors that it overwrote.
     Misdirected {
         path: Arc<str>,
         offset: u64,

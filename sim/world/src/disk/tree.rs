@@ -89,7 +89,7 @@ impl Tree {
         self.last_dir = self.last_dir.max(*self.dirs.last_key_value().expect("the root always exists").0);
     }
 
-    /// All files by their current paths, in the order of the names.
+    /// Returns the current path and the id of every file, ordered by name.
     pub fn walk(&self) -> Vec<(String, FileId)> {
         let mut found = Vec::new();
         self.walk_from(ROOT, "", &mut |path, entry| {
@@ -114,7 +114,7 @@ impl Tree {
         !self.pending.is_empty()
     }
 
-    /// The pending changes in order, each with the path that it removes and the path that it adds.
+    /// Returns `(removed path, added path)` for each pending change, oldest first.
     pub fn pending(&self) -> Vec<(Option<String>, Option<String>)> {
         let mut paths = BTreeMap::from([(ROOT, String::new())]);
         self.walk_from(ROOT, "", &mut |path, entry| {
@@ -348,7 +348,7 @@ mod tests {
         Path::new(path)
     }
 
-    /// The durable directories `/d` and `/e`. The first one holds these files.
+    /// Builds a tree with the directories `/d` and `/e`, and with `files` in `/d`. Everything in it is durable.
     fn tree(files: &[(&str, FileId)]) -> Tree {
         let mut tree = Tree::new();
         tree.create_dir_all(path("/d")).unwrap();
@@ -360,7 +360,8 @@ mod tests {
         tree
     }
 
-    /// Lists the files with their ids, such as `a1 b2 /c1`. The files in `/d` come first, then those in `/e`.
+    /// Lists each file's name followed by its id. In `a1 b2 /c1`, `a` and `b` are in `/d`, and the slash marks `c` as
+    /// being in `/e`.
     fn show(tree: &Tree) -> String {
         let Ok(list) = tree.list(path("/d")) else { return "gone".into() };
         let of = |dir: &str, name: &String| format!("{name}{}", tree.file(&path(dir).join(name)).unwrap());

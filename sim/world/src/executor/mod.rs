@@ -154,7 +154,7 @@ impl Drop for SimulatedClocks {
     }
 }
 
-/// A random number that depends on everything that has happened so far.
+/// Draws from the executor's shared random generator, so the result depends on everything that has happened so far.
 pub fn random() -> u64 {
     Process::current().world().random.lock().next()
 }

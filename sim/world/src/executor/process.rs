@@ -36,7 +36,7 @@ struct State {
 struct Tasks {
     /// The tasks, in the order in which they were started. Some may have ended.
     started: Vec<Started>,
-    /// The length of `started` at which the ended tasks are removed from it.
+    /// When `started` reaches this length, the tasks that have ended are removed from it.
     limit: usize,
     /// The tasks that became ready during a pause.
     held: Vec<Runnable<Process>>,

@@ -137,7 +137,7 @@ impl SimTime {
         Duration::from_nanos(self.0.timers.now_ns.load(Relaxed))
     }
 
-    /// Sets the time. This is for a simulation without tasks, which keeps the time itself.
+    /// Sets the time directly. This is for simulations that have no tasks and advance time by themselves.
     pub fn set(&self, now: Duration) {
         self.0.timers.now_ns.store(now.as_nanos() as u64, Relaxed);
     }

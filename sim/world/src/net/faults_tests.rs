@@ -11,7 +11,7 @@ use crate::executor::{self, Task};
 /// After this time without an acknowledgement a connection fails.
 const TIMEOUT_MS: u64 = 924_600;
 
-/// The error of a read.
+/// Reads from the stream, expects the read to fail, and returns the kind of error.
 async fn failure(stream: &mut Io) -> io::ErrorKind {
     stream.read(&mut [0; 10]).await.unwrap_err().kind()
 }
@@ -105,7 +105,7 @@ fn writer_times_out_without_acknowledgements() {
     }
 }
 
-/// A task that writes more than the window of 100 bytes, and blocks.
+/// Opens a connection, and spawns a task that blocks by writing more than the window of 100 bytes.
 async fn blocked(test: &TestNet) -> (Others, Task<io::Result<Io>>) {
     let Pair { server, client, listener, mut near, far } = pair(&test.net).await;
     let writer = executor::spawn(async move { near.write_all(&[0; 300]).await.map(|()| near) });
@@ -191,8 +191,8 @@ fn reader_gets_a_reset_if_the_other_end_failed_with_bytes_in_flight() {
         test.net.cut_link(ip(2), ip(1));
         near.write_all(b"x").await.unwrap();
         test.wait(ms(924_000)).await;
-        // The link is restored too late for `near`, which times out. Bytes are in flight to it then, and no task polls
-        // it.
+        // The link is restored too late to keep `near` from timing out. When it times out, bytes are in flight to it
+        // and no task is polling it.
         test.net.restore_link(ip(2), ip(1));
         test.net.add_latency(ip(1), ip(2), ms(3_000));
         write.write_all(b"y").await.unwrap();

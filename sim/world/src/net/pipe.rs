@@ -1,4 +1,4 @@
-//! One direction of a connection: the segments on their way, and what the writer knows of them.
+//! One direction of a connection: the segments in flight, and the writer's acknowledgement and retransmission state.
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;

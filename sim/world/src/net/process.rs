@@ -1,4 +1,4 @@
-//! The network as one process uses it: it listens and connects.
+//! One process's interface to the network, for listening and connecting.
 use std::{
     future::poll_fn,
     io,

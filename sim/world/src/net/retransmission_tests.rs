@@ -18,7 +18,7 @@ fn heal(net: &SimNet) {
     net.restore_link(ip(2), ip(1));
 }
 
-/// Parameters with which idle connections are probed like the daemon's.
+/// Returns network parameters with the daemon's keepalive settings.
 fn probing() -> NetParams {
     NetParams { probe: NetParams::default().probe, ..exact() }
 }

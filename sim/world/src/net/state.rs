@@ -24,7 +24,7 @@ struct Port {
     /// Distinguishes the listeners that use this port one after the other.
     listener: u64,
     epoch: u64,
-    /// Connections in the order in which they can be accepted, each with the time from which that is possible.
+    /// The accept queue, in order. Each connection is paired with the earliest time at which it can be accepted.
     backlog: VecDeque<(Duration, ConnIndex)>,
     waker: Option<Waker>,
 }

@@ -24,8 +24,8 @@ impl SimStream {
         self.shared.with(|state| state.conn(self.conn).0.host(1 - self.side))
     }
 
-    /// The port of the end that connected. If that end has chosen none, it has one from Linux's default ephemeral range
-    /// (`ip_local_port_range` in `ip(7)`).
+    /// Returns the port of the connecting end. If its process chose none, the port is from Linux's default ephemeral
+    /// range (`ip_local_port_range` in `ip(7)`).
     pub fn source_port(&self) -> u16 {
         self.shared.with(|state| {
             let (conn, _) = state.conn(self.conn);

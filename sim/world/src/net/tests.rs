@@ -39,7 +39,7 @@ pub fn ip(number: u8) -> IpAddr {
 
 pub const PORT: &str = "http://10.0.0.1:2380";
 
-/// Every segment takes exactly 1 ms, and none is lost. Idle connections are not probed for a day.
+/// Returns parameters with a latency of exactly 1 ms, no losses, and no keepalive probes for a day.
 pub fn exact() -> NetParams {
     let link = LinkParams { latency: Delay::new(1_000, 1_000), loss_ppm: 0, bytes_per_us: 0 };
     let day = ms(86_400_000);
@@ -209,7 +209,8 @@ fn stream_can_move_to_another_task() {
     simulate(6, exact(), |test| async move {
         let Pair { mut near, mut far, .. } = pair(&test.net).await;
         for _ in 0..20 {
-            // One task polls and is cancelled. Another one continues, before or after the bytes are sent.
+            // One task polls the stream and is cancelled. Another task takes over, either before or after the bytes are
+            // sent.
             let poll_once = async {
                 let mut byte = [0];
                 tokio::select! {
@@ -338,7 +339,7 @@ fn killed_nodes_leave_no_memory() {
     });
 }
 
-/// Random streams over a random network. Returns the hash of all events.
+/// Sends random data to an echo server over a lossy network, and returns the hash of all events.
 fn traffic(seed: u64) -> u64 {
     let link = LinkParams { latency: Delay::new(100, 1_000), loss_ppm: 30_000, bytes_per_us: 50 };
     simulate(seed, NetParams { link, window: 2_000, ..NetParams::default() }, |test| async move {

@@ -33,8 +33,8 @@ pub fn reads(preview: &Preview, state: &StateMachine, before: Revision) -> Resul
     let view = preview.view(Action::Inspect).expect("the status of a member waits for no long command");
     status(&view, state)?;
     leases(preview, state)?;
-    // Collect each key that the preview or the state machine has changed, with each revision at which a read of it may
-    // get a new result.
+    // Collect the keys that the preview or the state machine has changed. For each key, note the revisions at which its
+    // value may change.
     let mut changed = BTreeMap::new();
     for record in [&view.store, &state.store].into_iter().flat_map(|store| store.history(Revision(before.0 + 1))) {
         changed.entry(record.key()).or_insert_with(|| BTreeSet::from([before])).insert(record.modified());

@@ -15,7 +15,7 @@ use detcd_core::{
 
 use super::compare;
 
-/// The keys that a command may write, in either branch. The ranges are sorted by their first keys.
+/// Returns the key ranges that a long command may write, including both branches of a transaction, sorted by start key.
 pub fn written(before: &StateMachine, command: &Command) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     match command {

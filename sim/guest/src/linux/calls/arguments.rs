@@ -28,12 +28,12 @@ pub trait Argument {
     fn from_register(register: u64) -> Self;
 }
 
-/// The value of a call that succeeds. `()` stands for 0.
+/// Converts a handler's result to the return value of a successful system call. `()` becomes 0.
 pub trait Value {
     fn into_register(self) -> i64;
 }
 
-/// A function that answers a call. `Types` is the tuple of its arguments after the kernel.
+/// A function that implements a system call. `Types` is the tuple of its parameter types after `&mut Kernel`.
 pub trait Handler<Types> {
     const FORMATS: &'static [Format];
 
@@ -41,7 +41,8 @@ pub trait Handler<Types> {
 }
 
 impl Arguments {
-    /// Until a function has taken them, the first three registers are shown.
+    /// Wraps the argument registers. Until a handler supplies their types, the trace shows the first three as
+    /// addresses.
     pub fn new(registers: [u64; 6]) -> Arguments {
         Arguments { registers, formats: &[Format::Address; 3] }
     }
@@ -51,7 +52,7 @@ impl Arguments {
         handler.call(kernel, &self.registers)
     }
 
-    /// Lists the arguments. `shown` says what some of the addresses point to.
+    /// Formats the arguments for the trace. An address that is listed in `shown` is replaced by the text given there.
     pub fn describe(&self, shown: &[(Address, String)]) -> String {
         let mut text = String::with_capacity(128);
         for (format, value) in self.formats.iter().zip(self.registers) {

@@ -16,7 +16,8 @@ use crate::linux::{
 
 #[derive(Default)]
 pub struct Epoll {
-    /// The interests by descriptor. One lasts until its file is closed, which may be after the descriptor is reused.
+    /// The interest list, keyed by descriptor. A descriptor can have several entries, because an entry lasts until its
+    /// file is closed, and the descriptor may be reused before that.
     interests: RefCell<BTreeMap<Fd, Vec<Rc<Interest>>>>,
     ready: RefCell<VecDeque<Weak<Interest>>>,
     queue: WaitQueue,

@@ -13,7 +13,7 @@ use crate::{
 /// The longest line that is printed in one piece.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// To the guest, this is a pipe that is never full.
+/// Collects a guest's output and prints it line by line. The guest sees a pipe that is never full.
 pub struct Lines {
     machine: Rc<dyn Machine>,
     output: Output,

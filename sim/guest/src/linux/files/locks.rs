@@ -21,7 +21,7 @@ pub struct Lock {
     pub is_exclusive: bool,
 }
 
-/// The owner of a lock. The address of a file only identifies it, and its locks end when it is closed.
+/// The owner of a lock. The `File` pointers serve only as identities. A file's locks are released when it is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     /// The lock was taken with `F_SETLK`.
@@ -33,7 +33,7 @@ pub enum Owner {
 }
 
 impl Locks {
-    /// Returns a lock that prevents this one.
+    /// Returns a held lock that conflicts with `wanted`, if there is one.
     pub fn conflict(&self, wanted: &Lock) -> Option<Lock> {
         let is_flock = |lock: &Lock| matches!(lock.owner, Owner::Flock(_));
         let conflicts = |held: &&Lock| {

@@ -22,7 +22,7 @@ pub struct Pipe {
     queue: WaitQueue,
 }
 
-/// Counts the ends of one direction that have ever been opened, and those that have been closed.
+/// Counts how many read ends, or how many write ends, of a pipe have been opened and closed so far.
 #[derive(Default)]
 struct Ends {
     opened: Cell<u64>,
@@ -33,7 +33,7 @@ pub struct PipeEnd {
     pub pipe: Rc<Pipe>,
     reads: bool,
     writes: bool,
-    /// For a named pipe, the number of ends of the other direction that were closed before this one was opened.
+    /// For a named pipe, how many opposite ends (writers, if this is a reader) were closed before this end was opened.
     missed: u64,
 }
 
@@ -87,7 +87,7 @@ impl PipeEnd {
         partners.opened.get() > self.missed
     }
 
-    /// Returns what a read would, and leaves it in the pipe.
+    /// Returns up to `len` bytes without removing them from the pipe.
     pub fn peek(&self, len: usize) -> Answer<Vec<u8>> {
         let mut bytes = self.pipe.bytes.borrow_mut();
         ensure(!bytes.is_empty() || !self.pipe.writers.is_any_open() || len == 0, libc::EAGAIN)?;

@@ -24,7 +24,8 @@ impl Timer {
         Timer { clock, next: None.into(), interval_ns: 0.into(), expirations: 0.into(), queue: WaitQueue::default() }
     }
 
-    /// Advances the timer of a process that has been busy for `cpu_ns`, and returns whether it has expired.
+    /// Counts the expirations that are due, and returns whether there were any. `cpu_ns` is the current value of the
+    /// process's CPU clock.
     pub fn advance(&self, clock: &Clock, cpu_ns: u64) -> bool {
         let Some(due) = self.next.get() else { return false };
         let Some(late_ns) = clock.read(due.clock, cpu_ns).checked_sub(due.ns) else { return false };

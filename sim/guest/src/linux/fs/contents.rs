@@ -25,13 +25,14 @@ const NAME_BYTES_MAX: usize = 249;
 
 pub struct Contents {
     backing: Mutex<Backing>,
-    /// The space that this file takes of `disk_bytes`: what was written to it, but no more than its size.
+    /// This file's share of `disk_bytes`. It is the number of bytes written to the file, capped at the file's size.
     own_bytes: AtomicU64,
     disk_bytes: Arc<AtomicU64>,
 }
 
 enum Backing {
-    /// The guest has not opened the file for writing. `open` is the real file while a descriptor refers to it.
+    /// The contents are still in the host's file, because the guest has not opened it for writing. `open` is the handle
+    /// to that file, and lives as long as a descriptor refers to it.
     Host {
         path: PathBuf,
         open: Weak<fs::File>,
@@ -79,7 +80,7 @@ impl Contents {
         }
     }
 
-    /// Replaces the host's file by a copy of its first `kept` bytes. This must precede any change.
+    /// Switches from the host's file to an in-memory copy of its first `kept` bytes. Call this before any change.
     pub fn make_writable(&self, name: &[u8], kept: u64) -> io::Result<()> {
         let mut backing = self.backing.lock();
         if let Backing::Host { path, .. } = &*backing {
@@ -91,8 +92,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Returns a real file that the host will execute. The host's file may lack the permission that the guest has given
-    /// it, and is then copied.
+    /// Returns a real file that the host can execute. A host file without execute permission is copied first, because a
+    /// guest's `chmod` does not reach the host.
     pub fn executable(&self, name: &[u8]) -> io::Result<Arc<fs::File>> {
         if self.real()?.metadata()?.mode() & 0o111 == 0 {
             self.make_writable(name, u64::MAX)?;

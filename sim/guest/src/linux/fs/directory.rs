@@ -58,7 +58,7 @@ impl Entry {
         ensure(!is_sticky || self.inode.as_ref().is_none_or(|inode| user.owns(inode)), libc::EPERM)
     }
 
-    /// Gives the name to another file, or removes it.
+    /// Points this directory entry at `inode`, or removes the entry if `inode` is `None`.
     pub fn set(&self, inode: Option<Arc<Inode>>, wall_ns: u64) {
         self.directory.touch(wall_ns);
         let changed = self.directory.status().changed;
@@ -97,7 +97,7 @@ impl Inode {
         }
     }
 
-    /// Records that this file has got a name.
+    /// Increments the link count. For a directory, also records its new parent and name.
     pub(super) fn attach(&self, parent: &Arc<Inode>, name: &[u8]) {
         self.status.lock().links += 1;
         if let Ok(mut directory) = self.directory() {
@@ -145,7 +145,7 @@ impl Disk {
         Ok(inode)
     }
 
-    /// Returns the names that a directory may have. Those that the guest has removed are among them.
+    /// Returns the names to look up when listing a directory. They include names that the guest has removed.
     pub(super) fn candidates(directory: &Inode) -> Answer<Vec<Vec<u8>>> {
         let directory = directory.directory()?;
         let mut names: Vec<_> = directory.entries.keys().cloned().collect();

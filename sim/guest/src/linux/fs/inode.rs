@@ -68,13 +68,14 @@ pub struct Directory {
     pub(super) name: Vec<u8>,
 }
 
-/// Where the further entries of a directory come from.
+/// Where a directory looks for entries that it has not loaded yet.
 #[derive(Default)]
 pub enum Source {
     #[default]
     None,
     Host(PathBuf),
-    /// The kernel generates them. No other directory holds such a directory, so it keeps its parent alive.
+    /// The simulated kernel generates the entries, as in `/proc`. Generated directories are not stored in the tree, so
+    /// each one must keep its parent alive.
     Generated {
         _parent: Option<Arc<Inode>>,
     },

@@ -109,14 +109,14 @@ impl Disk {
         Ok(())
     }
 
-    /// Lets the guest see the host's temporary files that this text names. For `--config=/run/app/a.yaml`, that is the
-    /// whole of `/run/app`.
+    /// Scans `text` for paths in the host's temporary directories, and makes them visible to the guest. For example,
+    /// `--config=/run/app/a.yaml` exposes all of `/run/app`.
     pub(in crate::linux) fn expose(&self, text: &[u8]) {
         let starts = (0..text.len()).filter(|at| *at == 0 || !text[at - 1].is_ascii_alphanumeric());
         for (start, temporary) in starts.flat_map(|start| TEMPORARY.map(|temporary| (start, temporary))) {
             let Some([b'/', rest @ ..]) = text[start..].strip_prefix(temporary.as_bytes()) else { continue };
             let rest = rest.split(|byte| *byte == b'/').next().unwrap_or_default();
-            // A character such as a space or a colon may end the name, or be a part of it.
+            // A character such as a space or a colon may end the file name or be part of it, so try both readings.
             let ends =
                 (1..=rest.len()).filter(|end| rest.get(*end).is_none_or(|byte| b" \t\n:,;'\")|&<>".contains(byte)));
             let parent = self.directory_at(temporary.as_ref());

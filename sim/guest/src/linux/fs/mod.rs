@@ -37,10 +37,11 @@ pub struct Disk {
     pub(super) root: Arc<Inode>,
     /// The user and group id of the machine's user, who owns the host's files.
     pub(super) owner: u32,
-    /// The time of the host's directories, whose real times change too often.
+    /// The timestamp that is reported for all host directories, because their real timestamps change too often.
     installed: Time,
     seed: u64,
-    /// The host's temporary files that have been offered to the guest. One that it has removed must not come back.
+    /// The host's temporary files that have already been exposed to the guest. Each is exposed only once, so that it
+    /// does not reappear after the guest removes it.
     exposed: Arc<Mutex<BTreeSet<PathBuf>>>,
     inodes: Arc<AtomicU64>,
     used_bytes: Arc<AtomicU64>,

@@ -108,7 +108,7 @@ impl Resolver<'_> {
                 (Kind::Directory(Directory { source, ..Directory::default() }.into()), libc::S_IFDIR | 0o555)
             }
         };
-        // The number follows from the path, and is above those of all stored files.
+        // Derive the inode number from the path. Bit 48 keeps it above the inode numbers of all stored files.
         let number = xxh3_64(&path) >> 16 | 1 << 48;
         let inode = Inode::new(number, kind, Status::new(mode, self.user.uid.effective, self.disk.installed));
         inode.attach(parent, name);

@@ -16,7 +16,7 @@ use crate::linux::{
 
 /// The simulated time that loading a program takes.
 const EXEC_NS: u64 = 500_000;
-/// The most scripts that may name one another as their interpreters.
+/// The maximum length of a chain of scripts in which each script's `#!` line names the next.
 const SCRIPTS_MAX: usize = 5;
 /// The part of a file in which its interpreter is named (`BINPRM_BUF_SIZE` in Linux).
 const HEAD_BYTES: usize = 256;
@@ -24,7 +24,7 @@ const THREAD_NAME_BYTES_MAX: usize = 15;
 
 pub struct Invocation {
     pub entry: Entry,
-    /// The path as the caller has given it, which the interpreter of a script gets.
+    /// The path exactly as the caller gave it. For a script, it is passed to the interpreter.
     pub path: Vec<u8>,
     pub args: Vec<Vec<u8>>,
     pub env: Vec<Vec<u8>>,

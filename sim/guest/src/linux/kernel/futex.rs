@@ -31,7 +31,7 @@ pub enum Scope {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Key {
     Private(Pid, Address),
-    /// Processes may map the same memory at different addresses.
+    /// A futex in shared memory. Its address cannot be the key, because each process may map it at a different one.
     Shared {
         inode: u64,
         offset: u64,
@@ -39,8 +39,8 @@ enum Key {
 }
 
 impl Futexes {
-    /// Wakes the threads of a process that stops or is about to end, so that they take no wake from other processes. A
-    /// thread that goes on later checks its futex and waits again.
+    /// Wakes all futex waiters of a process that is stopping or exiting, so that they do not consume wakeups that other
+    /// processes need. If the process continues later, each thread re-checks its futex and waits again.
     pub(super) fn wake_process(&mut self, pid: Pid) {
         let sleepers = self.0.extract_if(.., |sleeper| sleeper.pid == pid);
         sleepers.filter_map(|sleeper| sleeper.wakeup.upgrade()).for_each(Waiter::wake);
@@ -84,9 +84,9 @@ impl Kernel {
         count
     }
 
-    /// Linux promises no order, so the seed chooses among the sleepers.
+    /// Dequeues up to `max` waiters of a futex. Linux promises no order, so the seed decides which ones.
     fn take_sleepers(&mut self, address: Address, scope: Scope, max: usize, bits: u32) -> Vec<Sleeper> {
-        // A look at the mappings is slow, and can be saved if no thread sleeps in shared memory.
+        // Reading the memory mappings is slow, so skip it if no thread is waiting on a futex in shared memory.
         let is_any_shared = || self.futexes.0.iter().any(|sleeper| matches!(sleeper.key, Key::Shared { .. }));
         let key =
             self.futex_key(address, if scope == Scope::Shared && is_any_shared() { scope } else { Scope::Private });

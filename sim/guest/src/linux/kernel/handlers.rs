@@ -18,14 +18,15 @@ use crate::{
 
 /// The part of the stack below the stack pointer that a function may use.
 const RED_ZONE_BYTES: u64 = 128;
-/// The vector registers up to those of AVX-512. The same room is used on every CPU, so that stacks look alike.
+/// The space in a signal frame for the vector registers, including AVX-512. It is the same on every CPU, so that the
+/// stack layout does not depend on the host.
 const VECTOR_BYTES: usize = 2_696;
 /// The offsets in a `ucontext_t`.
 const REGISTERS: usize = 40;
 const VECTOR_POINTER: usize = 224;
 const MASK: usize = 296;
 const CONTEXT_BYTES: u64 = 304;
-/// The room for all that precedes the vector registers. It leaves the stack aligned as after a `call`.
+/// The size of a signal frame without the vector registers. This size leaves the stack aligned as after a `call`.
 const FRAME_BYTES: usize = 456;
 /// The direction flag and the trap flag, which are clear when a function is called.
 const CLEARED_FLAGS: u64 = 0x500;
@@ -38,7 +39,8 @@ fn saved(registers: &mut Registers) -> [&mut u64; 18] {
 }
 
 impl Kernel {
-    /// Makes the current thread go on in the handler of this signal. If its stack has no room, the process ends.
+    /// Sets up the current thread to run this signal's handler. If the frame does not fit on the stack, the process
+    /// ends.
     pub fn enter_handler(&mut self, info: SigInfo) {
         let action = self.process().action(info.signal);
         if action.has(libc::SA_RESETHAND) {
@@ -53,7 +55,8 @@ impl Kernel {
         let start = vectors.wrapping_sub(FRAME_BYTES as u64);
         let mask = thread.saved_blocked.take().unwrap_or(thread.blocked);
         let registers = saved(&mut thread.registers).map(|register| *register);
-        // The registers are followed by the segments, two fields about a trap, the mask and the address of a fault.
+        // In `struct sigcontext`, the general registers are followed by the segment selectors, `err`, `trapno`,
+        // `oldmask`, the fault address and the pointer to the vector registers.
         let context =
             pack!([0_u64; 2], stack.encode(before.rsp), registers, [before.cs, 0, 0, mask], info.source, vectors);
         let frame = [pack!(action.restorer), padded(&context, MASK), pack!(mask), info.encode()].concat();
@@ -75,7 +78,8 @@ impl Kernel {
         }
     }
 
-    /// Makes the current thread go on as the frame on its stack says, which the handler may have changed.
+    /// Restores the current thread's registers and signal mask from its signal frame, which the handler may have
+    /// changed.
     pub fn leave_handler(&mut self) -> Answer<()> {
         let context: Vec<u64> = self.get_all(Address(self.thread().registers.rsp), CONTEXT_BYTES as usize / 8)?;
         let vectors = self.get_all(Address(context[VECTOR_POINTER / 8]), VECTOR_BYTES)?;

@@ -127,7 +127,7 @@ impl Kernel {
         self.process_mut().threads.remove(&tid);
     }
 
-    /// Called before the current process gives up its memory, at an exit or for another program.
+    /// Cleans up before the current process loses its address space through an exit or an `execve`.
     pub(super) fn release_memory(&mut self) {
         let mut lists = Vec::new();
         for (tid, thread) in &mut self.process_mut().threads {

@@ -15,7 +15,8 @@ const CHUNK_BYTES: usize = 512;
 pub struct Exchange {
     /// A running hash of the bytes that the call has read or written.
     pub digest: u64,
-    /// What the call has found at some addresses. The trace shows these texts in place of the addresses.
+    /// Descriptions of the data that the call's pointer arguments point to. The trace shows them instead of the
+    /// addresses.
     pub shown: Vec<(Address, String)>,
 }
 

@@ -60,7 +60,7 @@ const VARIABLES: [(&str, &str); 8] = [
     ("TMPDIR", "/machine/.temporary"),
     ("TZ", "UTC"),
     ("LANG", "C.UTF-8"),
-    // Compiled files would be lost at the end of the run, and each would keep a file of the host open until then.
+    // `.pyc` files would be lost at the end of the run, and each would use up a host file descriptor until then.
     ("PYTHONDONTWRITEBYTECODE", "1"),
     ("PYTHONUNBUFFERED", "1"),
     // Otherwise OpenSSL and its forks would get random numbers from the instructions `rdrand` and `rdseed`.
@@ -81,7 +81,7 @@ pub struct Kernel {
     pub zombies: BTreeMap<Pid, Zombie>,
     /// The process that the command has started.
     pub first: Pid,
-    /// How that process has ended, which ends the machine.
+    /// The exit status of the first process, once it has ended. The whole machine then stops.
     pub exit: Option<Exit>,
     last_id: Pid,
     /// The process and the thread whose call is being answered.
@@ -96,7 +96,7 @@ pub struct Kernel {
     /// The open pipes and the locks, by the number of their inode.
     pipes: BTreeMap<u64, Weak<Pipe>>,
     locks: BTreeMap<u64, Weak<Locks>>,
-    /// For each file of the host that was mapped, the path under which the guest knows it.
+    /// Maps the host path of each memory-mapped file to the path that the guest sees.
     mapped_paths: BTreeMap<String, String>,
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,

@@ -51,7 +51,8 @@ impl Kernel {
         self.resolve(at, &path, follow)
     }
 
-    /// Returns the inode and the path of the file that a call with `AT_EMPTY_PATH` or `AT_SYMLINK_NOFOLLOW` names.
+    /// Resolves the `dirfd` and path arguments of a call such as `fstatat(2)`, and returns the file's inode and path.
+    /// Honours `AT_EMPTY_PATH` and `AT_SYMLINK_NOFOLLOW`.
     pub fn inode_at(&mut self, at: Fd, path: Address, flags: Flags) -> Answer<(Arc<Inode>, Vec<u8>)> {
         let may_be_empty = flags.has(libc::AT_EMPTY_PATH);
         let mut path = if may_be_empty && path.is_null() { Vec::new() } else { self.get_path(path)? };
@@ -70,7 +71,7 @@ impl Kernel {
         Ok((entry.existing()?, entry.path()))
     }
 
-    /// Returns the file of a descriptor. One that was opened with `O_PATH` does not count.
+    /// Returns the open file of a descriptor. Fails if it was opened with `O_PATH`.
     pub fn file(&self, fd: Fd) -> Answer<Rc<File>> {
         let file = self.process().descriptors.get(fd)?.file.clone();
         ensure(!file.has(libc::O_PATH), libc::EBADF).and(Ok(file))
@@ -175,7 +176,7 @@ impl Kernel {
             Some(file) => file,
             None => self.free_descriptor(Fd(0)).and_then(|_| self.open_path(at, path, flags, mode))?,
         };
-        // The first end of a named pipe waits for the other one.
+        // Opening a named pipe blocks until its other end has been opened, too.
         if let Some(end) = file.get::<PipeEnd>().filter(|end| !end.has_met_partner()) {
             if !flags.has(libc::O_NONBLOCK) {
                 self.call().opened = Some(file);
@@ -260,7 +261,7 @@ impl Kernel {
         self.notify(inode, path, libc::IN_MODIFY);
     }
 
-    /// Tells the inotify instances that watch a file, or the directory in which it has this path, of an event.
+    /// Reports an inotify event to the watchers of `inode`, and to the watchers of the directory that contains `path`.
     pub fn notify(&self, inode: &Inode, path: &[u8], event: u32) {
         if self.watchers.is_empty() || !path.starts_with(b"/") {
             return;

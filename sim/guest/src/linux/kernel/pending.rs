@@ -9,7 +9,7 @@ use crate::linux::{
 
 /// The highest signal number. The lowest is 1.
 pub const SIGNAL_MAX: i32 = 64;
-/// The lowest real-time signal. Only those are queued more than once.
+/// The lowest real-time signal. Only real-time signals can be pending more than once.
 const REAL_TIME: i32 = 32;
 const QUEUED_MAX: usize = 4096;
 pub const UNBLOCKABLE: SignalSet = bit(libc::SIGKILL) | bit(libc::SIGSTOP);
@@ -26,7 +26,8 @@ pub const fn bit(signal: i32) -> SignalSet {
 pub struct SigInfo {
     pub signal: i32,
     pub code: i32,
-    /// The sender's process and user, a timer's id and overruns, or the two halves of the address of a fault.
+    /// Depending on the cause, this is the sender's `[pid, uid]`, a timer's `[id, overruns]`, or a fault address split
+    /// into two halves.
     pub source: [u32; 2],
     /// The value that was sent along, or the status of a child.
     pub value: u64,
@@ -92,10 +93,11 @@ impl Pending {
     }
 }
 
-/// What the calls that wait for blocked signals look at.
+/// The shared state through which a call, such as a read of a signalfd, waits for blocked signals.
 #[derive(Default)]
 pub struct SignalWatch {
-    /// The signals that are pending for the current thread. A signalfd reports those of the thread that asks.
+    /// The signals that are pending for the current thread. A signalfd reports the signals of whichever thread polls
+    /// it.
     pub pending: Cell<SignalSet>,
     /// This is woken whenever a signal is sent.
     pub queue: WaitQueue,

@@ -25,13 +25,13 @@ pub struct Process {
     pub timers: BTreeMap<TimerId, SignalTimer>,
     /// The signals for the process as a whole. The first thread that does not block such a signal gets it.
     pub pending: Pending,
-    /// The signal that ends the process when it would run next.
+    /// A signal that will kill the process the next time it is scheduled.
     pub fatal_signal: Option<i32>,
     pub is_stopped: bool,
     /// A stop or a continuation that the parent has not yet waited for.
     pub change: Option<Change>,
-    /// The signal that the parent gets when this process ends, and the one that this process gets when the parent does.
-    /// 0 stands for none.
+    /// `exit_signal` is sent to the parent when this process ends. `parent_death_signal` is sent to this process when
+    /// the parent ends. 0 means no signal.
     pub exit_signal: i32,
     pub parent_death_signal: i32,
     /// Wakes a parent that waits in `vfork(2)`.
@@ -40,12 +40,12 @@ pub struct Process {
     pub children: WaitQueue,
     pub pidfd: Rc<PidFd>,
     pub started_ns: u64,
-    /// The time for which the process was busy, and the same for the children that it has waited for.
+    /// The CPU time of this process, and the total CPU time of the children that it has reaped.
     pub cpu_ns: u64,
     pub children_cpu_ns: u64,
 }
 
-/// The place of a process among the others. See `credentials(7)`.
+/// The ids of a process and of its parent, process group and session. See `credentials(7)`.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity {
     pub pid: Pid,
@@ -59,7 +59,7 @@ pub struct Image {
     pub tracee: Tracee,
     pub inode: Arc<Inode>,
     pub path: Vec<u8>,
-    /// Whether the process has loaded the program itself, and has not inherited it.
+    /// Whether the process loaded this program with `execve`, rather than inheriting it through `fork`.
     pub is_own: bool,
 }
 
@@ -108,7 +108,7 @@ pub struct SignalTimer {
     /// The signal to send. Its number is 0 if the timer sends none.
     pub info: SigInfo,
     pub thread: Option<Pid>,
-    /// The number of further expirations that the last delivered signal stood for.
+    /// The number of extra expirations that were merged into the last delivered signal (see `timer_getoverrun(2)`).
     pub overruns: u32,
 }
 

@@ -105,8 +105,8 @@ impl Kernel {
         }
     }
 
-    /// Blocks the signals in the set at this address, and no others, until the current call ends. A null address
-    /// changes nothing.
+    /// Replaces the thread's signal mask with the one at `set` until the current call ends. Does nothing if `set` is
+    /// null.
     pub fn block_during_call(&mut self, set: Address) -> Answer<()> {
         if let Some(set) = self.get_optional::<SignalSet>(set)? {
             let thread = self.thread_mut();
@@ -135,8 +135,8 @@ impl Kernel {
         signals != 0 && process.effect(signals.trailing_zeros() as i32 + 1) == Effect::Handle
     }
 
-    /// Takes the signals of the current thread up to the first that has a handler, and returns that one. The others
-    /// may stop or end the process.
+    /// Dequeues the current thread's signals until it finds one with a handler, and returns that signal. Signals
+    /// without a handler take effect along the way, which may stop or end the process.
     pub fn next_handled_signal(&mut self) -> Option<SigInfo> {
         while self.has_thread() && !self.process().is_stopped {
             let info = self.take_signal(self.process().deliverable(self.tid))?;

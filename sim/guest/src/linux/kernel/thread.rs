@@ -15,7 +15,7 @@ use crate::linux::{
 
 pub struct Thread {
     pub real: Tid,
-    /// The registers with which the thread goes on.
+    /// The register values with which the thread will resume.
     pub registers: Registers,
     /// The system call at which the thread is stopped. `None` if it is stopped elsewhere.
     pub call: Option<Call>,
@@ -100,7 +100,8 @@ impl AltStack {
         pointer > self.base && pointer - self.base <= self.size
     }
 
-    /// Returns the `stack_t` that a thread with this stack pointer sees.
+    /// Returns the `stack_t` that `sigaltstack(2)` reports. The stack pointer `pointer` decides whether `SS_ONSTACK` is
+    /// set.
     pub fn encode(self, pointer: u64) -> [u64; 3] {
         let flags =
             if self.size == 0 { libc::SS_DISABLE } else { libc::SS_ONSTACK * i32::from(self.contains(pointer)) };
@@ -124,7 +125,7 @@ impl Kernel {
         Err(Halt::Wait)
     }
 
-    /// Returns the deadline of a timeout of the current call.
+    /// Returns the deadline that is `ns` nanoseconds after the start of the current call.
     pub fn after(&mut self, ns: u64) -> Deadline {
         Deadline { clock: ClockKind::Monotonic, ns: self.call().began_ns + ns }
     }
@@ -137,7 +138,7 @@ impl Kernel {
         deadline.is_some_and(|deadline| self.left_ns(deadline) == 0)
     }
 
-    /// Answers a call that takes this much time, during which other threads run.
+    /// Makes the current call take `ns` nanoseconds of simulated time. Other threads run meanwhile.
     pub fn take_time(&mut self, ns: u64) -> Answer {
         let deadline = Some(self.after(ns));
         if self.has_passed(deadline) { Ok(0) } else { self.wait(Rc::default(), deadline, OnSignal::Finish) }

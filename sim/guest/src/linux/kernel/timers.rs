@@ -36,7 +36,7 @@ impl Kernel {
 }
 
 impl Process {
-    /// Called when a signal is delivered, for `timer_getoverrun(2)`.
+    /// If the signal being delivered comes from a POSIX timer, saves its overrun count for `timer_getoverrun(2)`.
     pub(super) fn record_overruns(&mut self, info: SigInfo) {
         let [id, overruns] = info.source;
         if let Some(timer) = self.timers.get_mut(&TimerId::Posix(id as i32)).filter(|_| info.code == libc::SI_TIMER) {

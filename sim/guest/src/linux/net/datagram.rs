@@ -98,7 +98,8 @@ impl Socket {
         Ok(())
     }
 
-    /// Returns the control messages that this socket wants with a datagram. `sent` are those of its sender.
+    /// Builds the control messages for a received datagram, according to this socket's options. `sent` holds the
+    /// control messages that the sender attached.
     fn ancillary(&self, to: IpAddr, sent: &[Ancillary]) -> Vec<Ancillary> {
         let interface = self.network.interface_of(to);
         let sent_or = |kind: i32, default: i32| {

@@ -7,7 +7,7 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord, rdata::
 pub const NAME_SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
 const TTL_S: u32 = 30;
 
-/// Answers a query for an A or a PTR record. Returns `None` if the bytes are no query.
+/// Answers a DNS query for an A or PTR record. Returns `None` if `query` is not a valid query.
 pub fn answer(query: &[u8], hosts: &[(String, Ipv4Addr)]) -> Option<Vec<u8>> {
     let query = Packet::parse(query).ok()?;
     let question = query.questions.first()?;

@@ -63,7 +63,8 @@ impl Inbox {
         self.packets.iter().map(move |packet| packet.bytes.len() - mem::take(&mut consumed))
     }
 
-    /// Takes up to `len` bytes, or without a length one packet. A read ends with a packet that carries files.
+    /// Reads up to `len` bytes, or one whole packet if `len` is `None`. The read stops at a packet that carries file
+    /// descriptors.
     pub fn take(&mut self, len: Option<usize>, is_peek: bool) -> Option<Packet> {
         let Packet { from, sender, ancillary, .. } = self.packets.front()?;
         let mut taken =
@@ -105,7 +106,8 @@ impl Socket {
         buffer_bytes.saturating_sub(inbox.unread + overhead)
     }
 
-    /// Returns how many bytes a socket of this machine may send now. If none, that socket is woken when there is room.
+    /// Returns how many bytes the local socket `sender` may send to this socket now. If that is 0, `sender` is woken
+    /// once there is room.
     pub(super) fn room_for(&self, sender: &Socket) -> usize {
         let own = if self.is_tcp() { self.buffer_bytes(libc::SO_RCVBUF) } else { 0 };
         let room = self.room(own + sender.buffer_bytes(libc::SO_SNDBUF));

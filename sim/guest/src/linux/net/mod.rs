@@ -71,7 +71,7 @@ struct State {
     is_write_shut: Cell<bool>,
     /// Whether the other end of a TCP connection has closed in an orderly way.
     has_fin: Cell<bool>,
-    /// Whether a `connect` has begun whose outcome no `connect` has reported yet.
+    /// Whether a connection attempt has begun, and no call of `connect` has reported its result yet.
     is_connecting: Cell<bool>,
     /// Whether the connection still waits in the backlog of a listener.
     is_unaccepted: Cell<bool>,
@@ -89,7 +89,7 @@ enum Link {
         max: usize,
     },
     Connecting(LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>),
-    /// The other end is on this machine, unless it has been closed.
+    /// The peer is a socket on this machine. The weak reference is dead once the peer has been closed.
     Local(Weak<Socket>),
     Remote(Box<dyn Stream>),
     /// The TCP connection was refused or reset, or has timed out.
@@ -191,7 +191,8 @@ impl Socket {
         ensure(self.state.is_read_shut.get(), libc::EAGAIN).and(Ok(Packet::default()))
     }
 
-    /// Keeps the error that has ended a connection for the next call, because the current one has moved some bytes.
+    /// Saves a reset or timeout error for the next call to report. This is needed when the current call has already
+    /// transferred some bytes, and so must return their count.
     pub fn keep_error(&self, error: i32) {
         if matches!(error, libc::ECONNRESET | libc::ETIMEDOUT) {
             self.state.error.set(Some(error));
@@ -225,7 +226,7 @@ impl Socket {
 }
 
 impl Object for Socket {
-    /// Follows `tcp_poll` and `unix_poll` in Linux.
+    /// Returns the events for which the socket is ready, following Linux's `tcp_poll` and `unix_poll`.
     fn events(&self) -> Events {
         let State { error, is_read_shut, is_write_shut, is_full, .. } = &self.state;
         match &*self.link.borrow() {

@@ -8,7 +8,7 @@ use crate::linux::abi::{Answer, Errno, ensure, field, pack, until_zero};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Name {
-    /// An IPv4 address is always held as such, even if an IPv6 socket sees it as `::ffff:a.b.c.d`.
+    /// An IP address and port. An IPv4 address is stored as IPv4, even if an IPv6 socket sees it as `::ffff:a.b.c.d`.
     Ip(SocketAddr),
     /// The path is empty for an unnamed socket, and begins with a zero for an abstract one (see `unix(7)`). Any other
     /// path leads to a file, whose `inode` identifies the socket.

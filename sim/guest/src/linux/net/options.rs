@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Linux's default for the buffers of all sockets but TCP's, and the most that a program may ask for.
+/// Linux's default buffer size for sockets other than TCP. It is also the largest size that a program may request.
 const BUFFER_BYTES: i32 = 212_992;
 const BUFFER_BYTES_MIN: i32 = 2_304;
 

@@ -35,14 +35,14 @@ impl Network {
         ip.is_loopback() || ip == self.machine.address()
     }
 
-    /// Returns the sockets of this type that have the port of this name, whatever their IP address is.
+    /// Returns all sockets of type `kind` that are bound to the same port as `name`, on any IP address.
     pub(super) fn sockets_at(&self, name: &Name, kind: i32) -> Vec<Rc<Socket>> {
         let bound = self.bound.borrow();
         Port::of(name, kind).and_then(|port| bound.get(&port)).into_iter().flatten().filter_map(Weak::upgrade).collect()
     }
 
-    /// Returns the socket that gets a connection or a datagram: the one whose addresses match most exactly. Among those
-    /// with `SO_REUSEPORT`, the sender's port chooses.
+    /// Returns the socket that receives a connection or datagram. The most specific address match wins. If several
+    /// sockets tie, as with `SO_REUSEPORT`, the sender's port decides.
     pub(super) fn receiver(&self, from: SocketAddr, to: SocketAddr, kind: i32) -> Option<Rc<Socket>> {
         let mut sockets = self.sockets_at(&Name::Ip(to), kind);
         sockets.retain(|socket| {

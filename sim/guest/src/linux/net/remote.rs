@@ -34,7 +34,7 @@ pub struct Remote {
     listeners: RefCell<BTreeMap<u16, Box<dyn Listener>>>,
 }
 
-/// What the network has woken since the guest's task last looked.
+/// Records which sources the network has marked as ready since the guest's task last polled them.
 struct Activity {
     sources: Mutex<BTreeSet<Source>>,
     task: AtomicWaker,
@@ -173,7 +173,7 @@ impl Socket {
         }
     }
 
-    /// Fills the inbox. Is ready if the connection has failed.
+    /// Moves the bytes that have arrived on `stream` into the inbox. Returns `Ready` only if the connection has failed.
     fn read_ahead(&self, stream: &mut Box<dyn Stream>, cx: &mut Context<'_>) -> Poll<io::Error> {
         if self.state.is_full.get() && stream.poll_writable(cx).is_ready() {
             self.state.is_full.set(false);
@@ -196,8 +196,8 @@ impl Socket {
         failure
     }
 
-    /// Writes until all bytes are sent or the window is full. A program with edge-triggered epoll takes a short write
-    /// to mean the second, and does not try again by itself.
+    /// Writes until all bytes are sent or the window is full. It must not stop earlier, because after a short write a
+    /// program with edge-triggered epoll assumes that the window is full, and waits for an event.
     pub(super) fn send_remotely(&self, bytes: &[u8]) -> Answer<usize> {
         let waker = self.waker().expect("the socket has a connection");
         let mut written = 0;

@@ -8,8 +8,8 @@ use crate::linux::{
     wait::{ANY_EVENT, READABLE},
 };
 
-/// Linux's default for `somaxconn`. Linux makes a TCP client wait while a backlog is full, so no client notices a
-/// smaller one. Here the connection is queued at once, up to this limit.
+/// The largest backlog, which is Linux's default `somaxconn`. TCP listeners always get this size. Clients cannot tell
+/// the difference, because on Linux a full backlog only makes them wait.
 const BACKLOG_MAX: usize = 4096;
 
 impl Socket {
@@ -149,7 +149,8 @@ impl Socket {
         }
         let len = packet.bytes.len();
         peer.deliver(Packet { from: (!self.is_tcp() && self.is_bound()).then(|| self.local()), ..packet });
-        // A program with edge-triggered epoll takes a short write to mean that it will be woken.
+        // Register for a wakeup if the peer's buffer is now full. After a short write, a program with edge-triggered
+        // epoll waits for that wakeup.
         peer.room_for(self);
         Ok(len)
     }
@@ -181,7 +182,7 @@ impl Socket {
         ensure(is_connected, libc::ENOTCONN)
     }
 
-    /// Records that the other end reads or writes no more. TCP tells only of the second.
+    /// Records that the peer has shut down reading, writing or both. A TCP socket only learns of a shutdown of writing.
     pub(super) fn peer_has_shut_down(&self, reads: bool, writes: bool) {
         self.state.is_read_shut.update(|is_shut| is_shut || writes);
         self.state.has_fin.update(|has_fin| has_fin || (writes && self.is_tcp()));

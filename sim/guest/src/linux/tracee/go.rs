@@ -12,11 +12,11 @@ use crate::linux::abi::{Address, field, pack, until_zero};
 const FUNCTION: &[u8] = b"\0runtime.selectgo\0";
 /// The function begins with `lea r12, [rsp - FRAME]`, which has these bytes and then four for the frame's size.
 const PROLOGUE: [u8; 4] = [0x4c, 0x8d, 0xa4, 0x24];
-/// The marks at the start of the table of functions since Go 1.18 (`pcHeader` in Go's `runtime/symtab.go`).
+/// The magic numbers that start Go's function table since Go 1.18 (`pcHeader` in Go's `runtime/symtab.go`).
 const MAGICS: [u32; 2] = [0xffff_fff0, 0xffff_fff1];
-/// The runtime's functions are the first in that table, so only this much of each of its parts is read.
+/// Limits how much of each part of Go's function table is read. This is enough, because runtime functions come first.
 const SEARCHED_BYTES: usize = 256 << 10;
-/// The place of the counting instructions: this far below the program, where a 32-bit jump reaches them.
+/// The distance below the program at which the counting stub is placed. It is within reach of a 32-bit jump.
 const STUB_DISTANCE: u64 = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -82,7 +82,7 @@ fn find_function(tracee: &Tracee, program: &fs::File) -> Option<u64> {
     let [offset, _] = index.chunks(8).map_while(record).find(|[_, own]| *own == name)?;
     // The table names the start of the code only before Go 1.26, and only in a program with fixed addresses.
     let text = if text == 0 { find_section(program, b".text")?.address } else { text };
-    // The entry point in the process and the one in the file differ by as much as the whole program was moved.
+    // Compute the load bias, which is the entry point in the running process minus the entry point in the ELF file.
     let entry = tracee.auxiliary_vector.chunks(16).find(|pair| field(pair, 0) == Ok(libc::AT_ENTRY))?;
     let moved = field::<u64>(entry, 8).ok()?.checked_sub(field(&read(program, 24, 8), 0).ok()?)?;
     text.checked_add(moved + u64::from(offset))
@@ -93,7 +93,7 @@ struct Section {
     offset: u64,
 }
 
-/// Finds the section whose name ends in this way (see `elf(5)`).
+/// Finds the ELF section whose name ends with `suffix` (see `elf(5)`).
 fn find_section(program: &fs::File, suffix: &[u8]) -> Option<Section> {
     const HEADER_BYTES: usize = 64;
     let file_header = read(program, 0, HEADER_BYTES);

@@ -22,8 +22,8 @@ use crate::{
 /// same holds for an `mmap` without a file and without huge pages.
 const UNTRACED: [i64; 6] =
     [libc::SYS_munmap, libc::SYS_mprotect, libc::SYS_mremap, libc::SYS_madvise, libc::SYS_brk, libc::SYS_arch_prctl];
-/// The descriptors that the real process has while it starts. They are fixed, because the first one appears on its
-/// stack.
+/// The descriptors that the real process has while it starts. Their numbers are fixed, because `PROGRAM_FD` appears on
+/// the process's stack, which must be the same in every run.
 const PROGRAM_FD: i32 = 0;
 const VDSO_FD: i32 = 1;
 
@@ -107,7 +107,8 @@ impl Tracee {
         u64::from_le_bytes(bytes)
     }
 
-    /// Maps the shared pages. Until the first of them is there, a stub takes the place of the first instruction.
+    /// Maps the two vDSO pages into the process. The stub for injecting system calls is in the first page, so that page
+    /// is mapped by a temporary stub patched over the program's entry point.
     fn map_vdso(&self, entry: u64) -> Answer {
         /// The machine code of `syscall; int3`.
         const STUB: u64 = 0xcc_05_0f;
@@ -124,7 +125,8 @@ impl Tracee {
         self.inject(thread, libc::SYS_close, [VDSO_FD as u64, 0, 0, 0, 0, 0])
     }
 
-    /// Replaces what the host's kernel has told the program about the clock, the user and chance. Returns the vector.
+    /// Rewrites the auxiliary vector on the new process's stack with the simulated vDSO address, user and group ids,
+    /// and `AT_RANDOM` bytes. Returns the new vector.
     fn rewrite_auxiliary_vector(&self, stack: u64, program: &Program<'_>) -> Answer<Vec<u8>> {
         // The stack holds the number of arguments, the arguments, a zero, the variables, a zero, and then the pairs of
         // the vector up to `AT_NULL`.
@@ -156,7 +158,7 @@ impl Tracee {
     /// those of the stubs. A 32-bit call kills it.
     fn install_filter(&self) -> Answer {
         const AUDIT_ARCH_X86_64: u64 = 0xc000_003e;
-        // A jump skips the first number of instructions if its test holds, and the second number otherwise.
+        // A BPF jump skips `skips[0]` instructions if its test is true, and `skips[1]` otherwise.
         let instruction = |code: u32, skips: [u8; 2], value: u64| pack!(code as u16, skips, value as u32);
         let load = |offset: usize| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, [0, 0], offset as u64);
         let jump = |test: u32, value: u64, skips: [u8; 2]| instruction(libc::BPF_JMP | test, skips, value);

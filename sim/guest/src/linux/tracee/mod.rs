@@ -123,7 +123,8 @@ impl Tracee {
         if len < HUGE_PAGE_BYTES || flags as i32 & (libc::MAP_FIXED | libc::MAP_FIXED_NOREPLACE) != 0 {
             return self.map_directly(thread, file, is_writable, args);
         }
-        // Some file systems align a large mapping and others do not, so its place is chosen without the file.
+        // Only some file systems align large mappings. Reserve the address with an anonymous mapping first, so that it
+        // does not depend on the host's file system.
         let anonymous = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS) as u64;
         let place = self.inject(thread, libc::SYS_mmap, [hint, len, 0, anonymous, u64::MAX, 0])? as u64;
         let fixed = [place, len, protection, flags | libc::MAP_FIXED as u64, fd, offset];
@@ -173,7 +174,8 @@ impl Tracee {
         Ok(Tid(child))
     }
 
-    /// Ends a thread. The first thread only stays stopped, because its id gives access to the memory of the process.
+    /// Ends a thread. The first thread is left stopped instead, because its id is needed to access the process's
+    /// memory.
     pub fn end_thread(&self, thread: Tid) {
         if thread != self.first_thread() {
             let _ = self.inject(thread, libc::SYS_exit, [0; 6]); // The call never returns, which counts as an error.

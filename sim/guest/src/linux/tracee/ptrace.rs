@@ -87,7 +87,7 @@ impl Tid {
     /// # Safety
     /// If the request takes a pointer, `data` must point to the type that it expects.
     unsafe fn request(self, request: c_uint, address: u64, data: *mut c_void) -> bool {
-        // SAFETY: the caller has promised it.
+        // SAFETY: the caller guarantees that `data` is valid for this request.
         unsafe { libc::syscall(libc::SYS_ptrace, u64::from(request), i64::from(self.0), address, data) == 0 }
     }
 }

@@ -22,7 +22,7 @@ use crate::linux::{
 pub const PAGE: u64 = 4096;
 pub const BASE: u64 = 0x7e00_0000_0000;
 pub const DATA: u64 = BASE + PAGE;
-/// The address of the number of Go's `select` statements that are left before the thread is preempted.
+/// The address of a counter: how many more Go `select` statements the thread may run before it is preempted.
 pub const SELECTS: u64 = DATA + 24;
 /// The address of a buffer for the arguments of real system calls.
 pub const SCRATCH: u64 = DATA + 32;
@@ -170,7 +170,7 @@ impl Vdso {
         if data == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(Vdso { file, data: data.cast() }) }
     }
 
-    /// Shows the time to the thread that runs next.
+    /// Writes the time to the shared page, and resets the budgets of clock reads and `select`s for the next thread.
     pub fn set_clock(&self, clock: &Clock) {
         // SAFETY: the page is mapped.
         unsafe { self.data.write_volatile([clock.now_ns, clock.wall_offset_ns, READS_MAX, SELECTS_MAX]) };
@@ -236,10 +236,11 @@ fn image() -> Vec<u8> {
     let load = segment(libc::PT_LOAD, libc::PF_R | libc::PF_X, 0, PAGE);
     put(HEADERS, &[load, segment(libc::PT_DYNAMIC, libc::PF_R, DYNAMIC, dynamic.len() as u64)].concat());
     put(DYNAMIC, &dynamic);
-    // The hash table has one bucket and four symbols, of which the first is always empty. The others form one chain.
+    // The ELF hash table is `[nbucket, nchain]`, one bucket, and the chain array. Symbol 0 is the null symbol, and
+    // symbols 1 to 3 form a single chain.
     put(HASH, &pack!([1_u32, 4], 1_u32, [0_u32, 2, 3, 0]));
-    // The version definition has its format, flags, number, one name, the name's hash, the name's offset, and no next
-    // version. Then comes that name, with no next name.
+    // This is an `Elf64_Verdef` (`vd_version`, `vd_flags`, `vd_ndx`, `vd_cnt`, `vd_hash`, `vd_aux`, `vd_next`),
+    // followed by its only `Elf64_Verdaux` (`vda_name`, `vda_next`).
     put(VERSIONS, &pack!([1_u16, 0, 2, 1], [VERSION_HASH, 20, 0], [1_u32, 0]));
     put(VERSION_OF_SYMBOLS, &pack!([0_u16, 2, 2, 2]));
     put(NAMES, names.as_bytes());

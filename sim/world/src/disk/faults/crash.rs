@@ -62,8 +62,8 @@ impl SimDisk {
         })
     }
 
-    /// Crashes right before or right after a future step, then calls `callback`, which may call the disk. There is at
-    /// most one crash point at a time.
+    /// Sets a crash point right before or right after step number `step`, replacing any earlier crash point. `callback`
+    /// runs after the crash, and may use the disk.
     pub fn crash_at(&self, step: u64, before: bool, callback: impl FnOnce() + Send + 'static) {
         self.0.with(|state, now| {
             state.complete_due(now);

@@ -203,7 +203,7 @@ impl DiskState {
     }
 }
 
-/// `count` different random numbers below `end`, or all of them if there are not that many.
+/// Picks `count` distinct random numbers below `end`. If `count` exceeds `end`, returns all numbers below `end`.
 fn sample(end: u64, count: u64, rng: &mut impl Rng) -> BTreeSet<u64> {
     let mut chosen = BTreeSet::new();
     // This is Robert Floyd's sampling algorithm.

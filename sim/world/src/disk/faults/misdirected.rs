@@ -43,7 +43,8 @@ impl DiskState {
         true
     }
 
-    /// The places to which these sectors of a file could be misdirected, each as a file and a first sector.
+    /// Lists the possible destinations `(file, first sector)` for a misdirected write of `sectors`. If some
+    /// destinations already hold data, only those are returned.
     fn wrong_places(&self, file: FileId, sectors: Range<u64>, to: &Paths) -> Vec<(FileId, u64)> {
         let count = sectors.end - sectors.start;
         let (mut on_data, mut anywhere) = (Vec::new(), Vec::new());

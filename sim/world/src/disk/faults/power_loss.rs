@@ -79,9 +79,9 @@ impl DiskState {
         self.events.push(DiskEvent::PowerLost { sectors, entries });
     }
 
-    /// Ends the process. For each queue, `done` gets the number of operations in flight and returns how many of them
-    /// still take effect. No operation is acknowledged, and all locks are released. For each file, returns the first
-    /// operation that did not take effect.
+    /// Ends the process and releases its locks. `done` is called with the length of each queue, and returns how many of
+    /// the queued operations still take effect. None is acknowledged. Returns each file's first operation that did not
+    /// take effect.
     pub fn end_process(&mut self, mut done: impl FnMut(usize) -> usize) -> Vec<(FileId, FileOp)> {
         let mut cut_off = Vec::new();
         self.epoch += 1;
@@ -112,7 +112,7 @@ impl DiskState {
     }
 }
 
-/// Returns an error to the caller of the operation.
+/// Completes the job with a "process is dead" error, and returns its operation.
 fn fail<W>(job: Job<W>) -> W {
     job.completion.with(|completion| {
         completion.reply = Some(Err(process_dead()));

@@ -37,7 +37,7 @@ impl DiskState {
         self.effective_capacity().map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()) / BLOCK)
     }
 
-    /// The number of bytes from the start of this range for which there is space.
+    /// Returns how many bytes of `range`, counted from its start, can be written before the disk is full.
     pub fn fitting_bytes(&self, file: FileId, range: Range<u64>) -> u64 {
         let allocated = self.content(file).allocated();
         let blocks = units(&range, BLOCK);

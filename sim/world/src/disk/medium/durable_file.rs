@@ -101,7 +101,7 @@ pub fn units(bytes: &Range<u64>, unit: u64) -> Range<u64> {
     bytes.start / unit..end
 }
 
-/// Splits a write by sectors. Returns the number of each sector, the offset of the part in the file, and the part.
+/// Splits a write at sector boundaries, into `(sector number, file offset, bytes)` pieces.
 pub fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, u64, &[u8])> {
     let end = offset + data.len() as u64;
     units(&(offset..end), SECTOR).map(move |sector| {

@@ -21,8 +21,8 @@ async fn replace(disk: &dyn Disk, data: Vec<u8>, synced: bool) -> io::Result<()>
     disk.sync_dir(path("/d")).await
 }
 
-/// Crashes `replace` at every step with every outcome. Returns what `/d/a` can hold afterwards, with one letter for
-/// each sector or `-` if it is missing, and the number of different disks.
+/// Crashes `replace` at every step with every outcome. Returns the possible contents of `/d/a`, and the number of
+/// distinct disk images. Contents are shown as one letter per sector, or as `-` if the file is missing.
 fn states(synced: bool) -> (BTreeSet<String>, usize) {
     simulate(1, |test| async move {
         drop(file(&*test.disk.new_process(), "/d/a", &[b'o'; 2 * S]).await);

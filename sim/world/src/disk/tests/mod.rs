@@ -1,4 +1,4 @@
-//! The disk as a process and fault injection use it, on simulated time.
+//! Tests the disk in simulated time, through the interfaces that processes and fault injection use.
 mod crash;
 mod damage;
 mod faults;

@@ -204,7 +204,7 @@ impl Model {
         self.capacity.map_or(usize::MAX, |capacity| (capacity as usize).saturating_sub(used))
     }
 
-    /// The number of these bytes for which there is space.
+    /// Returns how many bytes of a write at `offset` fit on the disk.
     fn fitting_bytes(&self, file: usize, offset: usize, len: usize) -> usize {
         let (blocks, mut free) = (self.files[file].blocks(), self.free());
         for at in offset..offset + len {
@@ -261,7 +261,7 @@ impl Model {
         self.files[file].clean = self.files[file].events.len();
     }
 
-    /// After a power loss: checks that the model allows what is left, and continues from there.
+    /// Checks that the model allows the files that a power loss has left, and then resets the model to their contents.
     fn adopt(&mut self) {
         for (name, model) in NAMES.iter().zip(&mut self.files) {
             let bytes = self.disk.contents(path(name)).unwrap();

@@ -494,8 +494,8 @@ impl Conn {
         }
     }
 
-    /// Schedules the reset with which the machine at the other end responds. The reset does not overtake bytes that
-    /// were sent before it.
+    /// Schedules the reset that `side` gets in response to a segment that reaches the peer's machine at time `reached`.
+    /// The reset does not overtake bytes that the peer sent earlier.
     fn schedule_reset(&mut self, side: Side, reached: Duration, fabric: &mut Fabric) {
         let at = (reached + fabric.latency(self.pipes[side].back)).max(self.pipes[1 - side].last_arrival);
         let begins = Unanswered { since: fabric.now, until: at, is_probe: false };

@@ -128,7 +128,7 @@ fn get_name(kernel: &mut Kernel, address: Address) -> Answer<Vec<u8>> {
     ensure(name.starts_with(b"user."), libc::EOPNOTSUPP).and(Ok(name))
 }
 
-/// Writes a result and returns its length. A caller that gives no room only learns the length.
+/// Copies `bytes` to the guest's buffer and returns their length. If the buffer's size `room` is 0, nothing is copied.
 fn put_sized(kernel: &mut Kernel, address: Address, room: usize, bytes: &[u8]) -> Answer<usize> {
     if room > 0 {
         ensure(bytes.len() <= room, libc::ERANGE)?;

@@ -58,7 +58,8 @@ fn acquire(kernel: &mut Kernel, locks: &Locks, lock: Lock, waits: bool) -> Answe
     Ok(())
 }
 
-/// Follows the processes that wait for one another's locks, for as many steps as Linux's `posix_locks_deadlock` does.
+/// Detects a deadlock: returns whether `holder` is waiting, directly or through other processes, for a lock that the
+/// caller holds. The search has the same depth limit as Linux's `posix_locks_deadlock`.
 fn waits_for_caller(kernel: &Kernel, holder: Pid) -> bool {
     let next = |pid: &Pid| {
         let mut threads = kernel.processes.get(pid)?.threads.values();
@@ -69,7 +70,8 @@ fn waits_for_caller(kernel: &Kernel, holder: Pid) -> bool {
     iter::successors(Some(holder), next).take(10).any(|pid| pid == kernel.pid)
 }
 
-/// A length of 0 reaches to the end of the file, however large it grows, and a negative one reaches backwards.
+/// Returns the byte range that a lock covers. If `len` is 0, the range extends to the end of the file, however large
+/// the file grows. If `len` is negative, the range ends at `start`.
 fn range_of(file: &File, whence: i32, [start, len]: [i64; 2]) -> Answer<Range<u64>> {
     let base = match whence {
         libc::SEEK_SET => 0,

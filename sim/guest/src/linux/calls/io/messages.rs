@@ -111,7 +111,7 @@ fn for_each_message(
     Ok(count)
 }
 
-/// No urgent data and no extended error ever arrives.
+/// Rejects `MSG_OOB` and `MSG_ERRQUEUE`, because simulated sockets never receive urgent data or extended errors.
 fn expect_ordinary_data(flags: Flags) -> Answer<()> {
     ensure(!flags.has(libc::MSG_OOB), libc::EINVAL).and(ensure(!flags.has(libc::MSG_ERRQUEUE), libc::EAGAIN))
 }
@@ -140,7 +140,7 @@ impl Message {
         })
     }
 
-    /// Returns a packet that has the control messages, and no bytes yet.
+    /// Reads the sender's control messages into a new packet, whose payload is still empty.
     fn get_control(&self, kernel: &Kernel, socket: &Socket) -> Answer<Packet> {
         ensure(self.control_len <= CONTROL_BYTES_MAX, libc::ENOBUFS)?;
         let bytes: Vec<u8> = kernel.get_all(self.control, self.control_len)?;
@@ -167,7 +167,7 @@ impl Message {
     }
 }
 
-/// The control messages that a receiver gets, as far as it has room for them. Follows `put_cmsg` in Linux.
+/// Collects control messages for a receiver, and truncates them to the size of its buffer, like Linux's `put_cmsg`.
 struct ControlBuffer {
     bytes: Vec<u8>,
     room: usize,

@@ -96,7 +96,7 @@ pub fn ppoll(kernel: &mut Kernel, entries: Address, count: u32, timeout: Address
 
 fn poll_until(kernel: &mut Kernel, address: Address, count: u32, deadline: Option<Deadline>) -> Answer<usize> {
     ensure(u64::from(count) <= kernel.process().settings.descriptors_max(), libc::EINVAL)?;
-    // An entry has a descriptor, and then the wanted and the ready events in 16 bits each.
+    // Each entry is a `pollfd`. Its second word has `events` in the low 16 bits and `revents` in the high 16 bits.
     let mut entries: Vec<[u32; 2]> = kernel.get_all(address, count as usize)?;
     let mut files = Vec::new();
     for [fd, events] in &mut entries {
@@ -128,7 +128,7 @@ pub fn select(
     with_timeout(kernel, timeout, TimeFormat::Timeval, &|kernel, deadline| select_until(kernel, count, sets, deadline))
 }
 
-/// The last argument points to the address of the mask.
+/// Implements `pselect6(2)`. `mask` points to a pointer to the signal mask.
 pub fn pselect6(
     kernel: &mut Kernel,
     count: i32,
@@ -177,12 +177,12 @@ fn after_ms(kernel: &mut Kernel, ms: i32) -> Option<Deadline> {
 
 type Waiting<'a> = dyn Fn(&mut Kernel, Option<Deadline>) -> Answer<usize> + 'a;
 
-/// Answers a call that replaces its timeout by the time that is left.
+/// Runs `call` with the timeout stored at `timeout`, and writes the remaining time back there, as `select(2)` does.
 fn with_timeout(kernel: &mut Kernel, timeout: Address, format: TimeFormat, call: &Waiting<'_>) -> Answer<usize> {
     let deadline = kernel.get_timeout(timeout, format)?;
     let answer = call(kernel, deadline);
     if let Some(deadline) = deadline.filter(|_| answer.is_ok() || kernel.is_interrupted()) {
-        // Linux also ignores a timeout in read-only memory.
+        // The write fails if the timeout is in read-only memory. Linux ignores that error, too.
         let _ = kernel.put(timeout, format.encode(kernel.left_ns(deadline)));
     }
     answer

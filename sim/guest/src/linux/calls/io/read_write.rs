@@ -90,7 +90,8 @@ pub fn lseek(kernel: &mut Kernel, fd: Fd, offset: i64, whence: i32) -> Answer {
     Ok(position)
 }
 
-/// Not every file system has the other flags, such as `RWF_NOWAIT`, so programs expect this error.
+/// Fails with `EOPNOTSUPP` for unsupported flags, such as `RWF_NOWAIT`. Programs expect this error, because some real
+/// file systems lack those flags, too.
 fn expect_known(flags: Flags) -> Answer<()> {
     ensure(!flags.has(!(libc::RWF_HIPRI | libc::RWF_DSYNC | libc::RWF_SYNC | libc::RWF_APPEND)), libc::EOPNOTSUPP)
 }

@@ -14,7 +14,7 @@ use crate::linux::{
 
 const TYPE_BITS: i32 = 0xf;
 const CREATION_FLAGS: i32 = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-/// No option that is simulated has a longer value.
+/// An upper bound on the size of any simulated socket option's value.
 const OPTION_BYTES_MAX: usize = 256;
 
 pub fn socket(kernel: &mut Kernel, family: i32, kind: Flags, protocol: i32) -> Answer {
@@ -83,7 +83,7 @@ pub fn connect(kernel: &mut Kernel, fd: Fd, address: Address, len: u32) -> Answe
     if file.has(libc::O_NONBLOCK) {
         return outcome;
     }
-    // A connection within the machine is complete at once, which the second attempt reports.
+    // A connection within the machine is established immediately, so call `connect` again to get the result.
     if outcome == Err(Errno(libc::EINPROGRESS)) {
         outcome = socket.connect(to);
     }
@@ -154,7 +154,8 @@ fn get_name(kernel: &mut Kernel, socket: &Socket, address: Address, len: u32) ->
     Ok(name)
 }
 
-/// Reads the address of another socket, and follows its path if it has one.
+/// Reads a destination address from the guest. If it is the path of a Unix socket, resolves the path to an inode and
+/// checks for write permission.
 pub(super) fn get_destination(kernel: &mut Kernel, socket: &Socket, address: Address, len: u32) -> Answer<Name> {
     let mut name = get_name(kernel, socket, address, len)?;
     if let Name::Unix { path, inode } = &mut name
@@ -167,8 +168,8 @@ pub(super) fn get_destination(kernel: &mut Kernel, socket: &Socket, address: Add
     Ok(name)
 }
 
-/// Writes an address, unless the caller wants none. At `len` the caller says how much room there is, and learns how
-/// much is needed.
+/// Writes the socket address `name` to `address`, unless that is null. `len` points to the size of the guest's buffer,
+/// and receives the full size of the socket address.
 pub(super) fn put_name(
     kernel: &mut Kernel,
     socket: &Socket,

@@ -10,7 +10,8 @@ use crate::linux::{
     wait::{READABLE, WRITABLE},
 };
 
-/// A file, and the address of the offset that the call uses and updates in place of the file's own.
+/// The source or destination of a copy. Unless `address` is null, it points to an offset that the call uses and updates
+/// instead of the file's own offset.
 struct End {
     file: Rc<File>,
     address: Address,
@@ -63,7 +64,8 @@ pub fn splice(
     ensure(from.is_pipe() || to.is_pipe(), libc::EINVAL)?;
     ensure(!to.file.has(libc::O_APPEND) && from.file.inode.number != to.file.inode.number, libc::EINVAL)?;
     flags.only((libc::SPLICE_F_MOVE | libc::SPLICE_F_NONBLOCK | libc::SPLICE_F_MORE | libc::SPLICE_F_GIFT) as i32)?;
-    // The flag applies only to pipes, and so does `O_NONBLOCK` on the pipe at the other end.
+    // `SPLICE_F_NONBLOCK`, or `O_NONBLOCK` on either pipe, makes all pipes of this call non-blocking. An end that is
+    // not a pipe may still block.
     let is_nonblocking = flags.has(libc::SPLICE_F_NONBLOCK as i32)
         || [&from, &to].iter().any(|end| end.is_pipe() && end.file.has(libc::O_NONBLOCK));
     copy_once(kernel, &from, &to, len, &|end| !is_nonblocking || !end.is_pipe())
@@ -98,7 +100,8 @@ fn copy_all(kernel: &mut Kernel, from: &End, to: &End, len: usize) -> Answer<usi
     }
 }
 
-/// Copies what is there now. Only the bytes that the destination has taken are removed from the source.
+/// Copies up to `len` of the bytes that are available now. Bytes that the destination does not accept stay in the
+/// source.
 fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: &dyn Fn(&End) -> bool) -> Answer<usize> {
     let flags = |end| Flags(bits_if(!may_wait(end), libc::MSG_DONTWAIT));
     ensure(to.file.is_writable(), libc::EBADF)?;

@@ -27,8 +27,8 @@ fn device_of(inode: &Inode) -> [u32; 2] {
     }
 }
 
-/// Returns the size of a file and its number of sectors. Only the size counts for the digest, because a file of the
-/// host has another time after each build or checkout.
+/// Returns a file's size in bytes and in 512-byte sectors, and adds the size to the call's digest. Timestamps are left
+/// out of the digest, because those of host files change with each build or checkout.
 fn size_of_file(kernel: &mut Kernel, inode: &Inode) -> [u64; 2] {
     let size = inode.size();
     kernel.note(&size.to_le_bytes());
@@ -85,7 +85,7 @@ pub fn fstatfs(kernel: &mut Kernel, fd: Fd, buffer: Address) -> Answer<()> {
 
 fn put_file_system(kernel: &mut Kernel, path: &[u8], buffer: Address) -> Answer<()> {
     const INODES: u64 = 1 << 20;
-    /// Says that the field with the flags of the mount is filled in.
+    /// The bit that marks the `f_flags` field of `struct statfs` as valid.
     const ST_VALID: u64 = 0x20;
     let magic = match path.split(|byte| *byte == b'/').collect::<Vec<_>>()[1..] {
         [b"proc", ..] => libc::PROC_SUPER_MAGIC,

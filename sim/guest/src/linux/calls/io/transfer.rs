@@ -19,7 +19,7 @@ const SHOWN_BYTES: usize = 32;
 
 /// A buffer in the memory of a process.
 pub struct Buffer {
-    /// The argument of the call that leads to the buffer.
+    /// The pointer that was passed to the system call. It points to the buffer itself or to an array of `iovec`.
     argument: Address,
     /// The address and the length of each part.
     parts: Vec<[usize; 2]>,
@@ -82,7 +82,8 @@ pub fn sender(kernel: &Kernel) -> Sender {
     Sender { pid: kernel.pid, uid: kernel.user().uid.effective, gid: kernel.user().gid.effective }
 }
 
-/// Waits until a file may be ready, unless the file or the call does not block, or the socket's timeout is over.
+/// Blocks the current call until the file may be ready for `events`. Fails with `EAGAIN` instead if the file or the
+/// call is non-blocking, or if the socket's timeout has expired.
 pub fn block<T>(kernel: &mut Kernel, file: &File, events: Events, flags: Flags) -> Answer<T> {
     ensure(!file.has(libc::O_NONBLOCK) && !flags.has(libc::MSG_DONTWAIT), libc::EAGAIN)?;
     let option = if events == READABLE { libc::SO_RCVTIMEO } else { libc::SO_SNDTIMEO };
@@ -165,7 +166,7 @@ pub fn transmit(kernel: &mut Kernel, to: &Destination<'_>, buffer: &Buffer, firs
     }
 }
 
-/// Reads what a file has now. A peek leaves the bytes where they are.
+/// Reads up to `len` bytes without blocking. With `is_peek`, the bytes are not consumed.
 pub fn read_once(kernel: &mut Kernel, file: &File, len: usize, position: &Cell<u64>, is_peek: bool) -> Answer<Packet> {
     ensure(file.is_readable(), libc::EBADF)?;
     let bytes = if let Some(socket) = file.get::<Socket>() {
@@ -206,7 +207,7 @@ fn read_stored(kernel: &mut Kernel, file: &File, stored: &Stored, offset: u64, l
     }
 }
 
-/// Writes as much as a file takes now.
+/// Writes as many bytes as the file accepts without blocking, and returns their number.
 pub fn write_once(kernel: &mut Kernel, to: &Destination<'_>, packet: Packet) -> Answer<usize> {
     let file = to.file;
     ensure(file.is_writable(), libc::EBADF)?;
@@ -248,7 +249,7 @@ fn write_stored(kernel: &mut Kernel, file: &File, position: &Cell<u64>, bytes: &
     Ok(bytes.len())
 }
 
-/// Returns the position for a call that names an offset, and so leaves that of the file alone.
+/// Returns a temporary file position for a call such as `pread(2)`, which must not move the file's own offset.
 pub fn position_in(file: &File, offset: i64) -> Answer<Cell<u64>> {
     ensure(offset >= 0, libc::EINVAL)?;
     ensure(file.get::<Stored>().is_some(), libc::ESPIPE).and(Ok(Cell::new(offset as u64)))

@@ -66,7 +66,8 @@ fn operate(kernel: &mut Kernel, address: Address, encoded: u32) -> Answer<bool> 
     comparisons.get(encoded as usize >> 24 & 15).copied().ok_or(Errno(libc::ENOSYS))
 }
 
-/// The call keeps its place in the queue, because another thread may have moved it to another futex.
+/// Re-checks a futex wait, and blocks again unless it was woken or has timed out. The existing queue entry is reused,
+/// because another thread may have requeued it to a different futex.
 fn go_on_waiting(kernel: &mut Kernel) -> Answer {
     let wait = kernel.thread().wait().expect("the call has waited");
     if wait.wakeup.is_woken() {

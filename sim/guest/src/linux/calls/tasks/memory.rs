@@ -27,8 +27,8 @@ pub fn mmap(
     let file = kernel.file(fd)?;
     ensure(file.is_readable(), libc::EACCES)?;
     if let Some(contents) = file.inode.contents() {
-        // A shared mapping of the host's file would not show later writes. So a file in the machine's home is copied
-        // first. The files of the system are not, because they are large and programs do not write them.
+        // A shared mapping of a host file would not show the guest's later writes, so a file in the machine's home is
+        // copied first. System files are not copied, because they are large and programs do not write them.
         if flags.has(libc::MAP_SHARED) && file.path.starts_with(HOME.as_bytes()) {
             contents.make_writable(&file.path, u64::MAX)?;
         }
@@ -47,7 +47,8 @@ pub fn mmap(
     }
 }
 
-/// The host only checks the arguments, because a file that a guest can write is in memory.
+/// Forwards the call to the host, just to validate the arguments. There is nothing to flush, because all files that a
+/// guest can write are in memory.
 pub fn msync(kernel: &mut Kernel, address: Address, len: usize, flags: Flags) -> Answer {
     let args = [address.0, len as u64, flags.0 as u64, 0, 0, 0];
     kernel.process().image.tracee.inject(kernel.thread().real, libc::SYS_msync, args)
@@ -75,7 +76,7 @@ pub fn munlockall(_: &mut Kernel) -> Answer<()> {
     Ok(())
 }
 
-/// All other threads are stopped, which is the strongest barrier.
+/// Accepts the command without issuing a barrier. None is needed, because all other threads are stopped.
 pub fn membarrier(_: &mut Kernel, command: Flags) -> Answer {
     const COMMANDS: i32 = 0x7f;
     ensure(command.0.count_ones() <= 1, libc::EINVAL)?;

@@ -11,7 +11,8 @@ use crate::{
     },
 };
 
-/// The limits of Linux on one argument or variable, and on all of them together with the default size of the stack.
+/// Linux's size limits for `execve`. The first applies to one argument or environment variable. The second applies to
+/// their total, assuming the default stack size.
 const STRING_BYTES_MAX: usize = 128 << 10;
 const STRINGS_BYTES_MAX: usize = 2 << 20;
 /// The options that `wait4` and `waitid` have in common. The last three make no difference here.
@@ -60,7 +61,7 @@ pub fn execve(kernel: &mut Kernel, path: Address, args: Address, env: Address) -
     execveat(kernel, Fd::CWD, path, args, env, Flags::NONE)
 }
 
-/// Reads a list of pointers to strings, which ends with null.
+/// Reads a null-terminated array of string pointers, such as `argv`, and returns the strings.
 fn get_strings(kernel: &mut Kernel, list: Address) -> Answer<Vec<Vec<u8>>> {
     let mut strings = Vec::new();
     let mut bytes = 0;
@@ -83,7 +84,7 @@ pub fn exit_group(kernel: &mut Kernel, code: i32) -> Answer<()> {
     Ok(())
 }
 
-/// Which children a wait is for. The group 0 is the caller's own.
+/// Selects the children to wait for. `Group(0)` means the caller's own process group.
 #[derive(Clone, Copy)]
 enum Children {
     All,

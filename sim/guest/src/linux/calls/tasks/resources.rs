@@ -14,7 +14,7 @@ const RANDOM_BYTES_MAX: usize = 32 << 20;
 /// Linux's default for `nr_open`.
 const DESCRIPTORS_MAX: u64 = 1 << 20;
 const ALL_CORES: u64 = (1 << CORES) - 1;
-/// The options of `prctl` that are only stored: the request that sets each, the one that returns it, and its default.
+/// The `prctl` options whose values are simply stored. Each row is `(set request, get request, default value)`.
 const OPTIONS: [(i32, i32, u64); 6] = [
     (libc::PR_SET_CHILD_SUBREAPER, libc::PR_GET_CHILD_SUBREAPER, 0),
     (libc::PR_SET_DUMPABLE, libc::PR_GET_DUMPABLE, 1),
@@ -95,7 +95,7 @@ pub fn setpriority(kernel: &mut Kernel, which: i32, who: Pid, nice: i32) -> Answ
     Ok(())
 }
 
-/// The caller stands for a process group, and for all processes of a user.
+/// Returns the nice value that `which` and `who` select. For a process group or a user, it returns the caller's.
 fn nice_of(kernel: &mut Kernel, which: i32, who: Pid) -> Answer<&mut i32> {
     ensure((0..=libc::PRIO_USER as i32).contains(&which), libc::EINVAL)?;
     Ok(&mut kernel.find_process(if which == libc::PRIO_PROCESS as i32 { who } else { 0 })?.settings.nice)

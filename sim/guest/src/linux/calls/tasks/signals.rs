@@ -107,7 +107,7 @@ pub fn kill(kernel: &mut Kernel, pid: Pid, signal: i32) -> Answer<()> {
     let group = if pid == 0 { kernel.process().identity.group } else { pid.wrapping_neg() };
     let receivers =
         kernel.identities().filter(|other| if pid == -1 { other.pid != kernel.pid } else { other.group == group });
-    // The call succeeds if any of them gets the signal.
+    // The call succeeds if at least one process gets the signal.
     let results = receivers.collect::<Vec<_>>().into_iter().map(|other| send(kernel, other.pid, None, info));
     results.fold(Err(Errno(libc::ESRCH)), Result::or)
 }
@@ -142,7 +142,7 @@ fn get_info(kernel: &Kernel, signal: i32, address: Address) -> Answer<SigInfo> {
     Ok(SigInfo { signal, code: code as i32, source: bytemuck::cast(source), value })
 }
 
-/// Sends a signal if the caller is allowed to. The signal 0 only checks that.
+/// Sends a signal if the caller has permission. Signal 0 is not sent, but the permission is still checked.
 fn send(kernel: &mut Kernel, pid: Pid, tid: Option<Pid>, info: SigInfo) -> Answer<()> {
     ensure((0..=SIGNAL_MAX).contains(&info.signal) && pid > 0 && tid.is_none_or(|tid| tid > 0), libc::EINVAL)?;
     let own = kernel.user().uid;

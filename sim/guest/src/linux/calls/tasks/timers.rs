@@ -96,7 +96,7 @@ pub fn timerfd_gettime(kernel: &mut Kernel, fd: Fd, setting: Address) -> Answer<
     put_setting(kernel, &*kernel.object(fd)?, Timespec, setting)
 }
 
-/// Returns the interval of a timer and the time until it expires, in nanoseconds. That time is 0 if it is not armed.
+/// Returns a timer's `[interval, time until expiry]` in nanoseconds. The second value is 0 if the timer is disarmed.
 fn setting_of(kernel: &Kernel, timer: &Timer) -> [u64; 2] {
     [timer.interval_ns.get(), timer.next.get().map_or(0, |next| kernel.left_ns(next))]
 }
@@ -120,7 +120,8 @@ fn replace(
     Ok(())
 }
 
-/// A jump of the wall clock moves only a timer with an absolute time (see `clock_settime(2)`).
+/// Arms the timer, or disarms it if `ns` is 0. Only a timer with `TIMER_ABSTIME` is affected by jumps of the wall clock
+/// (see `clock_settime(2)`).
 fn arm(kernel: &mut Kernel, timer: &Timer, [interval_ns, ns]: [u64; 2], flags: Flags) {
     let next = match timer.clock {
         clock if flags.has(libc::TIMER_ABSTIME) => Deadline { clock, ns },

@@ -82,7 +82,8 @@ pub fn setgroups(kernel: &mut Kernel, count: u32, list: Address) -> Answer<()> {
 pub fn capget(kernel: &mut Kernel, header: Address, sets: Address) -> Answer<()> {
     const VERSION_1: u32 = 0x1998_0330;
     const VERSION_3: u32 = 0x2008_0522;
-    // Each half has the effective, the permitted and the inheritable set.
+    // Each row is `[effective, permitted, inheritable]`. The first covers capabilities 0 to 31, and the second the
+    // rest.
     let halves = bits_if(kernel.user().is_root(), [[u32::MAX, u32::MAX, 0], [0x1ff, 0x1ff, 0]]);
     match kernel.get(header)? {
         VERSION_1 => kernel.put_optional(sets, halves[0]),
@@ -135,7 +136,8 @@ impl Of {
         self.set_all(kernel, [real, effective, if saves { effective } else { KEEP }])
     }
 
-    /// Sets the real, the effective and the saved id. Only root may choose one that the process does not have.
+    /// Sets the real, effective and saved ids. Unless the process is root, each new id must be one of its current
+    /// three.
     fn set_all(self, kernel: &mut Kernel, new: [u32; 3]) -> Answer<()> {
         let before = self.get(kernel);
         ensure(kernel.user().is_root() || new.iter().all(|id| *id == KEEP || before.contains(id)), libc::EPERM)?;

@@ -130,7 +130,7 @@ fn statistics(kernel: &Kernel) -> String {
     )
 }
 
-/// Returns a UUID of version 4 that depends on the machine, its start and this number.
+/// Returns a version 4 UUID that is derived from the machine's name, the id of its first process, and `number`.
 fn uuid(kernel: &Kernel, number: u64) -> String {
     let source = format!("{} {} {number}", kernel.machine.name(), kernel.first);
     let hex = format!("{:032x}", xxhash_rust::xxh3::xxh3_128(source.as_bytes()));

@@ -37,7 +37,8 @@ const ABSENT: [&str; 17] = [
 ];
 
 impl Kernel {
-    /// Makes `/proc/PID/maps` show this path for a file that is about to be mapped, wherever it lies on the host.
+    /// Records the guest's `path` for a file that is about to be mapped, so that `/proc/PID/maps` shows it instead of
+    /// the host's path.
     pub fn name_mapping(&mut self, contents: &Contents, path: &[u8]) {
         if let Some(real) = contents.host_path() {
             self.mapped_paths.insert(real.display().to_string(), String::from_utf8_lossy(path).into());

@@ -108,7 +108,7 @@ fn of_running(kernel: &Kernel, process: &Process, path: &[&str]) -> Answer<Optio
     }))
 }
 
-/// Lists the mappings, each followed by these details.
+/// Formats the process's memory mappings as in `/proc/PID/maps`, and appends `details` after each one.
 fn maps(kernel: &Kernel, process: &Process, details: &str) -> String {
     let mut text = String::new();
     for mut mapping in process.image.tracee.mappings() {
