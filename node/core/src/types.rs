@@ -4,8 +4,8 @@ use std::fmt;
 use crate::{image, image::image_by};
 
 macro_rules! number {
-    ($(#[$doc:meta] $name:ident($inner:ty);)*) => {$(
-        #[$doc]
+    ($($(#[$doc:meta])+ $name:ident($inner:ty);)*) => {$(
+        $(#[$doc])+
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name(pub $inner);
 
