@@ -61,7 +61,7 @@ pub struct BoundedLatency {
     /// The current connection of each client.
     connected: BTreeMap<u64, Connection>,
     /// The time at which each client last got an answer. A late answer from a member that the client has already moved
-    /// away from does not count, and neither does one from a process that has been replaced.
+    /// away from does not count, and neither does one from a process that has ended.
     answered_at: BTreeMap<u64, Nanos>,
     /// The open `Observe` calls. The client decides when such a call returns, so its answer may have arrived long
     /// before it returns.
@@ -142,7 +142,11 @@ impl Checker for BoundedLatency {
 impl BoundedLatency {
     fn update(&mut self, event: &Stamped) -> Finding {
         match &event.event {
-            Event::Started { node, .. } => self.started(*node, event.at),
+            Event::Started { node, .. } => self.started_at[*node] = event.at,
+            // The connections that a process has accepted end with it, although its last answers may still arrive.
+            Event::Killed { node, .. } | Event::Exited { node, .. } => {
+                self.connected.retain(|_, connection| connection.node != *node || !connection.is_established);
+            }
             Event::Call { op, client, node, request, token } => {
                 if observes(request) {
                     self.observers.insert(*op);
@@ -208,13 +212,6 @@ impl BoundedLatency {
             _ => {}
         }
         Ok(NOTHING)
-    }
-
-    /// The connections that the node's previous process had accepted have ended with that process, although its last
-    /// answers may still be on their way.
-    fn started(&mut self, node: NodeNumber, now: Nanos) {
-        self.started_at[node] = now;
-        self.connected.retain(|_, connection| connection.node != node || !connection.is_established);
     }
 
     fn answered(&mut self, op: OpId, now: Nanos) {

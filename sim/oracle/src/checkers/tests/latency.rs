@@ -92,6 +92,7 @@ fn an_answer_of_an_earlier_process_does_not_show_that_the_connection_works() {
     let ask = |number| call(OpId::new(1, number), Request::Leases);
     let end = |number, outcome| Event::Return { op: OpId::new(1, number), outcome };
     let done = || Outcome::Ok(Answer { member: 30, revision: 2, term: 2, body: Body::Leases(Vec::new()) });
+    let restart = || [vec![Event::Killed { node: OTHER, power_loss: false }], start()].concat();
     let after = |events: [Vec<Event>; 2]| {
         is_violated(vec![
             [start(), vec![ask(1), end(1, done())]].concat(),
@@ -100,8 +101,8 @@ fn an_answer_of_an_earlier_process_does_not_show_that_the_connection_works() {
         ])
     };
     assert!(after([Vec::new(), vec![ask(2)]]), "the member has not restarted");
-    assert!(after([start(), vec![ask(2)]]), "the new process has answered");
-    assert!(!after([vec![ask(2)], start()]), "the earlier process has answered");
+    assert!(after([restart(), vec![ask(2)]]), "the new process has answered");
+    assert!(!after([vec![ask(2)], restart()]), "the earlier process has answered");
 }
 
 #[test]
