@@ -11,7 +11,7 @@
 //! 1 writes entry 6/2
 //! ```
 //!
-//! After a change of behaviour, `DETCD_REWRITE=1 cargo test -p detcd-core --test scripts` replaces the expected outputs
+//! After a change of behaviour, `DETCD_REWRITE=1 cargo test --test scripts` replaces the expected outputs
 //! by the current ones. Review the diff.
 // The simulator's disk is included by path, because this crate cannot depend on the simulator, which depends on it.
 #[expect(dead_code, reason = "scripts make no checkpoints")]
