@@ -208,7 +208,8 @@ fn on_small_disk(dir: &Path, data_dir: &Path) -> PathBuf {
     fs::create_dir_all(data_dir).expect("a directory");
     let (script, resizer, size, disk) = (dir.join("detcd"), dir.join("resizer"), dir.join(SIZE), data_dir.display());
     let (binary, size) = (binaries::detcd(), size.display());
-    let resize = format!("[ -e {size} ] && mount -o remount,size=$(cat {size}) {disk} && rm {size}");
+    // Without the source, `mount` would repeat the old options, which name a user that the namespace does not have.
+    let resize = format!("[ -e {size} ] && mount -o remount,size=$(cat {size}) tmpfs {disk} && rm {size}");
     fs::write(&resizer, format!("while sleep 0.1; do {resize}; done")).expect("a script");
     let mount = format!("mount -t tmpfs -o size=320m tmpfs {disk}");
     let text = format!(

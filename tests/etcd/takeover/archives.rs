@@ -25,7 +25,9 @@ pub fn all() -> Vec<PathBuf> {
 
 /// Returns a file lock that keeps other test processes from using the archives' addresses until it is dropped.
 pub fn lock_addresses() -> File {
-    let file = File::create(env::temp_dir().join("detcd-test-clusters.lock")).expect("a lock file");
+    let path = env::temp_dir().join("detcd-test-clusters.lock");
+    // Another user may own the file, and a lock needs no permission to write.
+    let file = File::open(&path).or_else(|_| File::create(&path)).expect("a lock file");
     file.lock().expect("the file can be locked");
     file
 }
