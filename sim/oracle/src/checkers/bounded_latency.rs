@@ -143,10 +143,7 @@ impl BoundedLatency {
     fn update(&mut self, event: &Stamped) -> Finding {
         match &event.event {
             Event::Started { node, .. } => self.started_at[*node] = event.at,
-            // The connections that a process has accepted end with it, although its last answers may still arrive.
-            Event::Killed { node, .. } | Event::Exited { node, .. } => {
-                self.connected.retain(|_, connection| connection.node != *node || !connection.is_established);
-            }
+            Event::Killed { node, .. } | Event::Exited { node, .. } => self.process_ended(*node),
             Event::Call { op, client, node, request, token } => {
                 if observes(request) {
                     self.observers.insert(*op);
@@ -212,6 +209,11 @@ impl BoundedLatency {
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    /// The connections that a process has accepted end with it, although its last answers may still arrive.
+    fn process_ended(&mut self, node: NodeNumber) {
+        self.connected.retain(|_, connection| connection.node != node || !connection.is_established);
     }
 
     fn answered(&mut self, op: OpId, now: Nanos) {
