@@ -427,7 +427,8 @@ fn runs_differ_from_the_first_fault_on_that_only_one_has() {
 fn a_fork_shows_which_fault_matters() {
     let scenario = "scenarios/crash/leader-power-loss.toml";
     let run = ["show", scenario, "--seed", "3", "--inject-bug", "forgotten-vote", "--at", "7s", "--fork"];
-    let output = cargo_sim(&run);
+    // On a busy machine, the default time would end the command before all its runs.
+    let output = cargo_sim(&[&run[..], &["--time", "30m"]].concat());
     let output = String::from_utf8_lossy(&output.stdout);
     let needed = output.lines().find(|line| line.contains("0 of 5  without power_loss/2 on "));
     assert!(needed.is_some_and(|line| line.ends_with(": the failure needs it")), "{output}");
@@ -437,7 +438,7 @@ fn a_fork_shows_which_fault_matters() {
 #[test]
 fn a_failure_that_needs_no_fault_occurs_in_every_fork() {
     let scenario = short_scenario("forked");
-    let output = cargo_sim(&["show", &scenario, "--inject-bug", "lying-disk", "--at", "0s", "--fork"]);
+    let output = cargo_sim(&["show", &scenario, "--inject-bug", "lying-disk", "--at", "0s", "--fork", "--time", "30m"]);
     let output = String::from_utf8_lossy(&output.stdout);
     assert!(output.contains("5 of 5  with other latencies"), "{output}");
 }

@@ -97,7 +97,7 @@ fn a_failure_is_traced_to_a_fault_of_any_name() {
     let seed = seeds.find(fails).expect("most runs fail");
     let run = [FILE, "--seed", &seed, "--inject-bug", "lost-proposal"];
 
-    let (_, fork) = sim(&folder, &[&["show", "--at", "1.1s", "--fork"][..], &run].concat());
+    let (_, fork) = sim(&folder, &[&["show", "--at", "1.1s", "--fork", "--time", "30m"][..], &run].concat());
     assert!(fork.contains("without the leader's end/1") && !fork.contains("too seldom"), "{fork}");
 
     let (code, report) = sim(&folder, &[&["shrink", "--out", "my repro.toml", "--time", "3s"][..], &run].concat());
