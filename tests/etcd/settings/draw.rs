@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use super::spellings::{FLAGS, Mark, NAMES, OWN_CLUSTER, Spellings, TEXTS, YAML};
 
-/// The default settings of a start. The timeouts are short, so that etcd elects a leader quickly.
+/// The test servers' base settings. The timeouts are short, so that etcd elects a leader quickly.
 const USUAL: [(&str, &str); 8] = [
     ("data-dir", "data"),
     ("listen-client-urls", "http://{C}"),

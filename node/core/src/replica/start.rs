@@ -26,7 +26,7 @@ pub struct Config {
     /// The time between two ticks, in milliseconds.
     pub heartbeat_ms: u64,
     pub election_ms: u64,
-    /// The largest command, in bytes as replicated.
+    /// The maximum size of an encoded command.
     pub request_bytes_max: usize,
     pub limits: Limits,
     /// The interval of progress notifications, in milliseconds.

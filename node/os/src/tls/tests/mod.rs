@@ -26,7 +26,7 @@ mod policies;
 /// Only a test that hangs takes this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A CA that signs any certificate.
+/// A CA for test certificates.
 struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: TempDir,

@@ -26,8 +26,8 @@ pub struct Faults {
 struct Active {
     name: Text,
     targets: Vec<NodeNumber>,
-    /// A baseline for counting the fault's effects: how many of its targets' messages, sent or received, had already
-    /// been lost or delayed when the fault began.
+    /// The number of lost or delayed messages when the fault began, as `disturbed` counts them. The increase since then
+    /// is the fault's effect.
     disturbed: u64,
 }
 
