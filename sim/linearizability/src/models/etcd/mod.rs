@@ -75,8 +75,8 @@ impl Etcd {
         }
     }
 
-    /// Executes a request. Returns `None` if etcd would refuse the request because it names a lease that does not
-    /// exist.
+    /// Executes a request. Returns `None` if the request puts a key with a lease that does not exist, which etcd
+    /// refuses.
     fn execute(&self, state: &mut EtcdState, request: &Request) -> Option<Reply> {
         let mut failed = false;
         let mut results = Vec::new();
