@@ -34,7 +34,7 @@ pub struct Inode {
 pub enum Kind {
     Regular(Contents),
     Directory(Mutex<Directory>),
-    /// A symbolic link. A link such as `/proc/self/fd/3` leads straight to `file`, whatever its text says.
+    /// A symbolic link. A link such as `/proc/self/fd/3` leads straight to `file`, and `target` is only shown.
     Link {
         target: Vec<u8>,
         file: Option<Arc<Inode>>,

@@ -22,7 +22,7 @@ pub fn mmap(
     fd: Fd,
     offset: i64,
 ) -> Answer {
-    // The machine has reserved no huge pages, whatever the host has.
+    // The machine has reserved no huge pages, even if the host has some.
     ensure(!flags.has(libc::MAP_HUGETLB), libc::ENOMEM)?;
     let file = kernel.file(fd)?;
     ensure(file.is_readable(), libc::EACCES)?;
