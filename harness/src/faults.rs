@@ -2,8 +2,9 @@
 use std::time::Duration;
 
 use detcd_sim_core::{
+    faults::Targets,
     monitor::{target::Target, trigger::Trigger},
-    scenario::{Scenario, schedule::Schedule},
+    scenario::{FaultEntry, Scenario, schedule::Schedule},
 };
 use futures::channel::oneshot;
 use tokio::time::sleep;
@@ -32,12 +33,16 @@ impl World {
     /// the fault would leave the cluster without a quorum, it is delayed until the cluster can tolerate it, and skipped
     /// if that takes more than five seconds. Set `keep_quorum = false` to inject it anyway.
     ///
+    /// The faults that hit calls take the name of one of your programs, as in `kind = 'hold_watch', on = 'cache',
+    /// key = 'config/', duration_ms = 3_000`. They are `hold_watch`, `batch_watch`, `break_watch`, `lose_answer` and
+    /// `expire_lease`. For other faults of a program, use the methods of its [`Machine`].
+    ///
     /// # Panics
     /// It panics if the description of the fault is invalid.
     ///
     /// [`Test::scenario`]: crate::Test::scenario
     pub async fn inject(&self, fault: &str) {
-        // A syntax error is ignored here, because the call of `Scenario::parse` below reports it.
+        // A syntax error is ignored here, because the call of `Scenario::parse_beside` below reports it.
         let fields = format!("fault = {{ {fault} }}").parse::<toml::Table>().unwrap_or_default();
         let has = |field| fields.get("fault").is_some_and(|fault| fault.get(field).is_some());
         let has_time = ["when", "at_ms", "every_ms"].into_iter().any(has);
@@ -47,7 +52,16 @@ impl World {
             "claim = 'A fault is injected.'\nrun_ms = 86_400_000\ncluster = {{ nodes = {nodes}, spares = {spares} }}\n\
              faults = [{{ {fault}{time} }}]"
         );
-        let scenario = Scenario::parse("World::inject", &text).unwrap_or_else(|error| panic!("{error}"));
+        let scenario = Scenario::parse_beside("World::inject", &text, &self.program_names());
+        let scenario = scenario.unwrap_or_else(|error| panic!("{error}"));
+        for FaultEntry { fault, program, .. } in &scenario.faults {
+            let is_possible = program.is_none() || fault.properties().targets == Targets::Program;
+            assert!(
+                is_possible,
+                "World::inject: {} cannot hit a program; use the methods of its Machine",
+                fault.kind()
+            );
+        }
         let schedule = Schedule::new(&scenario, self.next_seed("fault")).delayed(self.now());
         let injector = self.inside().injector.clone();
         let (over, ended) = oneshot::channel();

@@ -8,8 +8,9 @@ use clap::{
 use detcd_sim_core::{fields::spelling, injected_bugs, report::program, scenario::built_in};
 
 use crate::commands::{
-    bench, check_history, churn, common::EXIT_USAGE, determinism, diff, explore, fuzz, merge, power, replay, run,
-    serve, show, shrink, sweep,
+    bench, check_history, churn,
+    common::{EXIT_USAGE, remove_surveys},
+    determinism, diff, explore, fuzz, merge, power, replay, run, serve, show, shrink, sweep,
 };
 
 /// Run a whole detcd cluster in a deterministic simulation, and check what it does
@@ -90,7 +91,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    ExitCode::from(match args.command {
+    let code = match args.command {
         Command::Run(args) => run::main(&args),
         Command::Serve(args) => serve::main(&args),
         Command::Show(args) => show::main(&args),
@@ -116,5 +117,7 @@ pub fn main() -> ExitCode {
             print!("{}", built_in::list());
             0
         }
-    })
+    };
+    remove_surveys();
+    ExitCode::from(code)
 }

@@ -171,6 +171,7 @@ fn targets(properties: Properties) -> &'static str {
         Targets::OneNodeOrAll => "`on` can be one member or `all`.",
         Targets::OneNode => "`on` must be one member.",
         Targets::OneSpare => "`on` must be `spare`.",
+        Targets::Program => "`on` must be a program, or one of its machines.",
     }
 }
 

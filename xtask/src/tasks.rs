@@ -165,6 +165,14 @@ const COMPATIBILITY: &[Task] = &[
         also_needs: &["Debian 12", "and for some programs micromamba, go, mvn, curl or openssl"],
     },
     Task {
+        name: "known-bugs",
+        script: "tests/ecosystem/guests/known_bugs.py",
+        summary: "Lets the simulator search for known bugs in Kubernetes, operators and client libraries",
+        takes: "about 10 min, the first time 25",
+        programs: &["python3", "go", "micromamba"],
+        also_needs: &["patch for --fixed"],
+    },
+    Task {
         name: "guest-suites",
         script: "tests/ecosystem/guests/compare.py",
         summary: "Compares CPython's and Go's tests of the operating system on Linux and in the simulation",

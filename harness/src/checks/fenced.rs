@@ -12,7 +12,8 @@ use crate::{
 /// table.
 ///
 /// Each write carries a fencing token, which grows whenever the lock changes hands. The revision at which the holder's
-/// key was created is such a token. Clones refer to the same resource.
+/// key was created is such a token. The run fails if two writers have the same token. Clones refer to the same
+/// resource.
 #[derive(Clone)]
 pub struct Fenced {
     check: Check,

@@ -18,6 +18,7 @@ use futures::{
     future::{self, BoxFuture},
 };
 use http::{Request, Response};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tonic::{
@@ -34,7 +35,7 @@ use tower::{
 };
 
 use super::Network;
-use crate::runtime::{Connection, WeakConnection};
+use crate::runtime::WeakConnection;
 
 /// This many calls may wait for a connection, as in tonic.
 const CALLS_WAITING_MAX: usize = 1024;
@@ -136,9 +137,9 @@ impl Member {
             async move {
                 let stream = network.open(number).await?;
                 stream.close_at_death();
-                let connection = Connection::new(Box::new(stream));
+                let connection = network.observe(stream, number);
                 *latest.lock() = connection.downgrade();
-                io::Result::Ok(network.observe(connection, number))
+                io::Result::Ok(TokioIo::new(connection))
             }
         });
         let endpoint = self.endpoint.clone();

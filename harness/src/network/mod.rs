@@ -15,10 +15,7 @@ use std::{
 };
 
 use detcd_history::NodeNumber;
-use detcd_sim_core::{
-    engine::runner::Inside,
-    programs::capture::{Calls, Observed},
-};
+use detcd_sim_core::{engine::runner::Inside, programs::calls::Calls};
 use detcd_world::{
     addresses::{CLIENT_PORT, node_ip},
     net::{ProcessNet, SimStream},
@@ -122,7 +119,7 @@ impl Network {
             let network = network.clone();
             async move {
                 let next = member.unwrap_or_else(|| network.opened.fetch_add(1, Relaxed) % network.members() + 1);
-                io::Result::Ok(network.observe(Connection::new(Box::new(network.open(next).await?)), next))
+                io::Result::Ok(TokioIo::new(network.observe(network.open(next).await?, next)))
             }
         });
         let settings = ClientSettings::new().with_keep_alive(SILENCE_MAX, SILENCE_MAX);
@@ -134,7 +131,7 @@ impl Network {
         poll_fn(|cx| poll_outside(cx, |cx| connecting.as_mut().poll(cx))).await
     }
 
-    fn observe<S>(&self, connection: S, member: usize) -> TokioIo<Observed<S>> {
-        TokioIo::new(self.calls.observe(connection, NodeNumber(member)))
+    fn observe(&self, stream: SimStream, member: usize) -> Connection {
+        Connection::new(Box::new(self.calls.observe(stream, NodeNumber(member))))
     }
 }

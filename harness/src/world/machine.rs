@@ -3,8 +3,15 @@
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_history::{Event, NodeNumber, ProgramEvent};
-use detcd_sim_core::programs::{Guest, Pause};
+use detcd_sim_core::programs::{
+    Guest, Pause,
+    calls::{Moment, WriteTrigger},
+};
 use detcd_world::{cluster::PauseId, executor::Process};
+use futures::{
+    channel::oneshot,
+    future::{Either, select},
+};
 use parking_lot::Mutex;
 
 use super::World;
@@ -163,6 +170,57 @@ impl Machine {
         if self.end(&[CUT_OFF]) {
             self.world.inside().injector.reconnect(&self.links());
         }
+    }
+
+    /// Waits until the program on this machine is about to write a key that begins with `key`, and calls `act` before
+    /// the request leaves the machine.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use detcd_node::proto::etcdserverpb::{PutRequest, kv_client::KvClient};
+    /// # use detcd_test::{Machine, Test, sleep};
+    /// Test::default().seeds(1..=2).run(|world| async move {
+    ///     sleep(Duration::from_secs(3)).await; // The members elect a leader.
+    ///     let writer = world.start("writer", |network| async move {
+    ///         let put = PutRequest { key: "jobs/1".into(), ..Default::default() };
+    ///         KvClient::new(network.default_channel()).put(put).await.unwrap();
+    ///         unreachable!("the writer is killed first");
+    ///     });
+    ///     writer.before_write("jobs/", Machine::kill).await;
+    ///     sleep(Duration::from_secs(1)).await;
+    /// });
+    /// ```
+    ///
+    /// # Panics
+    /// It panics if this is the machine of a member.
+    pub async fn before_write(&self, key: &str, act: impl FnOnce(&Machine) + Send + 'static) {
+        self.at_write(Moment::Before, key, Box::new(act)).await;
+    }
+
+    /// Waits until the program on this machine has written a key that begins with `key`, and calls `act` before the
+    /// program reads the answer.
+    ///
+    /// # Panics
+    /// It panics if this is the machine of a member.
+    pub async fn after_write(&self, key: &str, act: impl FnOnce(&Machine) + Send + 'static) {
+        self.at_write(Moment::After, key, Box::new(act)).await;
+    }
+
+    async fn at_write(&self, moment: Moment, key: &str, act: Box<dyn FnOnce(&Machine) + Send>) {
+        assert!(!matches!(self.runs, Runs::Member { .. }), "{} is a member; expected a program's machine", self.name);
+        let trigger = WriteTrigger { program: self.name.to_string(), moment, count: 1, key: key.to_owned() };
+        let reached = self.world.inside().programs.interceptor().wait_for(trigger);
+        let (mut done, has_acted) = oneshot::channel();
+        let machine = self.clone();
+        // The test's runtime would wake too late, so `act` runs outside of it. It does not run if the test has stopped
+        // waiting.
+        self.world.start_beside(async move {
+            if matches!(select(done.cancellation(), reached).await, Either::Right((Ok(_), _))) {
+                act(&machine);
+                let _ = done.send(()); // The test may have ended.
+            }
+        });
+        let _ = has_acted.await; // An error means that the run is over.
     }
 
     /// Returns both directions of every link of this machine.

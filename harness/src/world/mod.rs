@@ -16,7 +16,11 @@ use std::{
 use detcd_history::{ExitKind, NodeNumber, ProgramEvent};
 use detcd_sim_core::{
     engine::runner::Inside,
-    programs::{Log, PROGRAMS_MAX, capture::Calls, checks},
+    programs::{
+        Log, PROGRAMS_MAX,
+        calls::{Caller, Calls},
+        checks,
+    },
 };
 use detcd_world::{
     addresses::{client_ip, node_ip},
@@ -56,6 +60,12 @@ struct Parts {
     coverage: Coverage,
     /// The test itself runs on this runtime.
     runtime: OnceLock<Handle>,
+    /// The names of the programs that the test has started.
+    programs: Mutex<Vec<String>>,
+}
+
+fn calls_of(inside: &Inside, name: &str) -> Calls {
+    inside.programs.calls(Caller { program: name.into(), machine: name.into(), retries_per_second_max: None })
 }
 
 impl World {
@@ -63,7 +73,7 @@ impl World {
         let member = |number| (Runs::Member { number, pause: Arc::default() }, Faults::default());
         let members = inside.cluster.numbers().map(member).collect();
         inside.cluster.numbers().for_each(|number| inside.cluster.allow_exit(number, REMOVED));
-        let network = Network::of(&inside, client_ip(TEST), Calls::new(inside.programs.log().clone(), "test"));
+        let network = Network::of(&inside, client_ip(TEST), calls_of(&inside, "test"));
         World(Arc::new(Parts {
             network,
             inside,
@@ -72,6 +82,7 @@ impl World {
             members,
             coverage,
             runtime: OnceLock::new(),
+            programs: Mutex::default(),
         }))
     }
 
@@ -117,7 +128,7 @@ impl World {
     {
         let name = name.to_string();
         let ip = self.next_address(&name);
-        let calls = Calls::new(self.log().clone(), &name);
+        let calls = calls_of(self.inside(), &name);
         let world = self.clone();
         let program = Arc::new(program);
         let own = name.clone();
@@ -169,7 +180,13 @@ impl World {
         Machine { world: self.clone(), name: name.into(), ip, runs, faults: Arc::default() }
     }
 
+    /// Returns the names that a fault can have as its target: those of the programs, and that of the test itself.
+    pub(crate) fn program_names(&self) -> Vec<String> {
+        self.0.programs.lock().iter().cloned().chain(["test".to_owned()]).collect()
+    }
+
     fn next_address(&self, name: &str) -> IpAddr {
+        self.0.programs.lock().push(name.to_owned());
         self.inside().programs.next_address().unwrap_or_else(|| {
             panic!(
                 "{name} is one program too many: a test has at most {PROGRAMS_MAX}. To start one of them anew, \

@@ -3,6 +3,8 @@ use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf, time::Durati
 
 /// The home directory and the first working directory of each guest.
 pub const HOME: &str = "/machine";
+/// The file to which the SDKs of Antithesis write their assertions. Its lines go to the simulator.
+pub const ASSERTIONS: &str = "/dev/antithesis/sdk.jsonl";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
@@ -18,6 +20,8 @@ pub struct Command {
 pub struct Installation {
     /// The files and directories of the host that are copied into [`HOME`].
     pub files: Vec<PathBuf>,
+    /// Further files, as their contents by their absolute paths.
+    pub texts: BTreeMap<PathBuf, String>,
     /// The user that owns the machine's files and runs its program.
     pub user: User,
     /// The wall time that the copies get as their modification time.

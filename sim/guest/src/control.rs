@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fs, io, mem, ptr, sync::Arc, time::Duration};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
+use crate::Output;
+
 /// The unit of the CPU times in `proc_pid_stat(5)`.
 const TICK: Duration = Duration::from_millis(10);
 
@@ -16,6 +18,8 @@ pub struct Control(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     task: AtomicWaker,
+    /// For each output, the bytes after the last newline.
+    lines: Mutex<[Vec<u8>; Output::ALL.len()]>,
 }
 
 #[derive(Default)]
@@ -61,6 +65,13 @@ impl Control {
         processes
     }
 
+    /// Takes the lines that the guest has begun to print, but has not ended with a newline.
+    pub fn take_unfinished_lines(&self) -> Vec<(Output, String)> {
+        let lines = Output::ALL.into_iter().zip(mem::take(&mut *self.0.lines.lock()));
+        let begun = lines.filter(|(_, line)| !line.is_empty());
+        begun.map(|(output, line)| (output, String::from_utf8_lossy(&line).into_owned())).collect()
+    }
+
     /// Returns the real CPU time that the running processes have used. It drops when one of them ends.
     pub fn cpu_time(&self) -> Duration {
         let ticks = |real: &i32| {
@@ -81,6 +92,17 @@ impl Control {
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 impl Control {
+    /// Appends to the unfinished line of this output, and returns its new length.
+    pub(crate) fn extend_line(&self, output: Output, bytes: &[u8]) -> usize {
+        let line = &mut self.0.lines.lock()[output as usize];
+        line.extend_from_slice(bytes);
+        line.len()
+    }
+
+    pub(crate) fn take_line(&self, output: Output) -> Vec<u8> {
+        mem::take(&mut self.0.lines.lock()[output as usize])
+    }
+
     pub(crate) fn add_process(&self, real: i32, pid: i32) {
         self.0.state.lock().processes.insert(real, pid);
     }

@@ -21,7 +21,7 @@ pub use self::linux::{Disk, check_host, run};
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 pub use self::unsupported::{Disk, check_host, run};
 pub use self::{
-    command::{Command, Error, Exit, HOME, Installation, User},
+    command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
     control::{Control, ProcessInfo},
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
 };

@@ -52,8 +52,9 @@ pub trait Machine {
     /// Returns the next UDP datagram that has arrived at any port of this machine.
     fn poll_receive(&self, cx: &mut Context<'_>) -> Poll<Datagram>;
 
-    /// Called when the guest has printed a line.
-    fn print(&self, output: Output, line: &str);
+    /// Called when the guest has printed a line. `thread` tells the threads of the machine apart. In a Go program it
+    /// identifies the goroutine, because a goroutine moves between threads.
+    fn print(&self, output: Output, thread: u64, line: &str);
 
     /// Called when a system call has returned. Comparing these calls between two runs shows where the runs begin to
     /// differ.
@@ -123,6 +124,12 @@ pub enum Payload {
 pub enum Output {
     Stdout,
     Stderr,
+    /// The file [`ASSERTIONS`](crate::ASSERTIONS).
+    Assertions,
+}
+
+impl Output {
+    pub(crate) const ALL: [Output; 3] = [Output::Stdout, Output::Stderr, Output::Assertions];
 }
 
 /// A system call that has returned. It is displayed as strace would show it, without the thread.

@@ -5,6 +5,7 @@
 //! its own request and response types instead of using the node's, so that a checker does not depend on the code that
 //! it checks. The only types of the node that a checker can use are those that [`node`] re-exports.
 mod auth;
+mod change;
 mod concurrency;
 pub mod failure;
 mod keys;
@@ -22,11 +23,12 @@ use detcd_core::event::NodeEvent;
 
 pub use self::{
     auth::{Auth, Identity, Permission, ROOT, Token},
+    change::{Change, ChangeKind, Fields, family_of, without_random_words},
     concurrency::{Concurrency, Contender},
     keys::{Keys, NO_END},
     machines::{ExitKind, Host, NodeNumber, Peer},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
-    program::ProgramEvent,
+    program::{Access, ProgramEvent},
     request::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
         TimeToLive, Txn,
@@ -500,6 +502,11 @@ pub enum Event {
         program: Text,
         what: ProgramEvent,
     },
+    /// In a run with programs, this node is the first to apply a change of a key.
+    Changed {
+        node: NodeNumber,
+        change: Arc<Change>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -544,6 +551,7 @@ impl Event {
             Event::Trial { .. } => "trial",
             Event::Copied { .. } => "copied",
             Event::Note { .. } => "note",
+            Event::Changed { .. } => "changed",
             Event::Program { what, .. } => what.name(),
         }
     }

@@ -1,6 +1,19 @@
 //! The events of programs that run beside the members: guests, and the services of `detcd-test`.
 use super::Text;
-use crate::NodeNumber;
+
+/// What a program's call does to the store. The keys of Kubernetes objects have the form `pods/default/web-0`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Access {
+    /// The call may write these keys, or keys that begin with them.
+    Write(Box<[Text]>),
+    /// The call watches this key, or the keys that begin with it.
+    Watch(Text),
+    Grant {
+        ttl_s: i64,
+    },
+    Renew,
+    Other,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ProgramEvent {
@@ -12,12 +25,13 @@ pub enum ProgramEvent {
     Printed {
         line: Text,
     },
-    /// The program sends a request to a member. `number` counts the program's calls from 1. All messages of a stream
-    /// have the same number.
+    /// The program sends a request to a member or to Kubernetes. `number` counts the program's calls from 1. All
+    /// messages of a stream have the same number.
     Call {
         number: u64,
-        node: NodeNumber,
+        peer: Text,
         request: Text,
+        access: Access,
     },
     Answer {
         number: u64,
@@ -36,6 +50,29 @@ pub enum ProgramEvent {
     Disconnected {
         peer: Text,
         why: Text,
+    },
+    /// The program has learned that its watch is created.
+    Watching {
+        key: Text,
+    },
+    /// A fault begins to hold back the events of a watch.
+    WatchBehind {
+        key: Text,
+    },
+    WatchEnded {
+        key: Text,
+        /// Whether the member has canceled the watch with an error, such as a compacted revision.
+        has_failed: bool,
+    },
+    /// A lease to which the program has attached a key has expired.
+    LeaseExpired {
+        lease: i64,
+    },
+    /// The program has an assertion of Antithesis's SDK that some run must satisfy. The event is recorded when the
+    /// program declares the assertion, and when it first satisfies it.
+    Asserted {
+        assertion: Text,
+        is_satisfied: bool,
     },
     /// The program enters an exclusive section. The `exclusive` check uses this event and `Left`.
     Entered {
@@ -58,6 +95,8 @@ pub enum ProgramEvent {
     /// The program has caused the run to fail.
     Failed {
         why: Text,
+        /// If the failure is about a key, its [`Change::name`](crate::Change::name).
+        key: Option<Text>,
     },
 }
 
@@ -72,6 +111,11 @@ impl ProgramEvent {
             ProgramEvent::CallFailed { .. } => "program_call_failed",
             ProgramEvent::NotConnected { .. } => "not_connected",
             ProgramEvent::Disconnected { .. } => "disconnected",
+            ProgramEvent::Watching { .. } => "watching",
+            ProgramEvent::WatchBehind { .. } => "watch_behind",
+            ProgramEvent::WatchEnded { .. } => "watch_ended",
+            ProgramEvent::LeaseExpired { .. } => "program_lease_expired",
+            ProgramEvent::Asserted { .. } => "asserted",
             ProgramEvent::Entered { .. } => "entered",
             ProgramEvent::Left { .. } => "left",
             ProgramEvent::Wrote { .. } => "wrote",

@@ -155,6 +155,7 @@ async fn simulate(days: u64, seed: Seed, samples: Arc<Mutex<Vec<Sample>>>) {
         }
         let election = Duration::from_millis(scenario.cluster.election_ms);
         let options = InjectorOptions {
+            interceptor: Default::default(),
             election,
             initial_members: scenario.cluster.nodes,
             seed: seed.child("nemesis of day", day),

@@ -1,15 +1,18 @@
 //! Code that several commands share.
 use std::{
-    fmt,
+    env, fmt, fs,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::Command,
-    sync::Mutex,
-    time::Duration,
+    sync::{LazyLock, Mutex},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use detcd_sim_core::{
-    engine::runner::{Fork, Plan},
+    engine::{
+        runner::{Fork, Plan},
+        search,
+    },
     injected_bugs::BugChoice,
     report::{Summary, program},
     scenario::{Scenario, schedule::Schedule},
@@ -99,7 +102,7 @@ impl RunOptions {
     pub fn plan(&self) -> Result<Plan, u8> {
         let scenario = load_scenario(&self.scenario)?;
         let seed = self.seed.unwrap_or(scenario.seed());
-        let plan = Plan::new(scenario, seed);
+        let plan = search::plan(scenario, seed);
         let bug = self.inject_bug.map_or(plan.bug, |choice| choice.0);
         Ok(Plan { interleaving: self.interleaving.unwrap_or(plan.interleaving), bug, ..plan })
     }
@@ -128,11 +131,27 @@ pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
 pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) -> Result<Command, String> {
     let mut child = program::again()?;
     end_with_parent(&mut child);
+    child.env(search::CACHE, env::var_os(search::CACHE).unwrap_or(own_surveys().into()));
     child.arg(command).arg(scenario).args(["--seed", &seed.to_string()]);
     if let Some(bug) = bug {
         child.args(["--inject-bug", &bug.to_string()]);
     }
     Ok(child)
+}
+
+/// The folder in which the children of this process share their runs without faults.
+fn own_surveys() -> PathBuf {
+    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+        // The time keeps this process from reading what a killed process with the same id has left.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        env::temp_dir().join(format!("detcd-surveys-{}-{now}", std::process::id()))
+    });
+    FOLDER.clone()
+}
+
+/// Removes what the children of this process have shared.
+pub fn remove_surveys() {
+    let _ = fs::remove_dir_all(own_surveys()); // Most commands never create the folder.
 }
 
 /// Runs a scenario in a process of its own. If the run does not hold, it is saved in a folder below `runs`.

@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{self, BufWriter, Write},
     num::NonZeroUsize,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Instant,
 };
 
@@ -13,6 +13,7 @@ use detcd_sim_core::{
     engine::{
         repetition,
         runner::{self, Plan, Run},
+        search,
     },
     fields::spelling,
     monitor::watchdog,
@@ -23,7 +24,7 @@ use detcd_world::seed::Seed;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 
 use super::{
-    common::{ForkOptions, RUNS, RunOptions, usage_error},
+    common::{ForkOptions, RUNS, RunOptions, load_scenario, usage_error},
     repro,
     run_progress::RunProgress,
 };
@@ -47,7 +48,8 @@ pub struct Args {
     run: RunOptions,
     #[command(flatten)]
     fork: ForkOptions,
-    /// Print the planned faults and exit, without running the scenario
+    /// Print the planned faults and exit, without running the scenario. For a scenario with `[search]` and without
+    /// --seed, list the faults of all seeds
     #[arg(long, conflicts_with_all = ["json", "trace", "save", "without"])]
     dry_run: bool,
     /// Print log lines with simulated timestamps on standard error, such as --log node=debug
@@ -97,6 +99,12 @@ pub struct Results {
 }
 
 pub fn main(args: &Args) -> u8 {
+    if args.dry_run
+        && args.run.seed.is_none()
+        && let Some(code) = list_search(&args.run.scenario)
+    {
+        return code;
+    }
     let plan = match args.run.plan() {
         Ok(plan) => Plan { trace: args.trace.clone(), ..plan },
         Err(code) => return repro::exit_code_of_wrong_file(&args.run.scenario, code),
@@ -161,6 +169,16 @@ pub fn main(args: &Args) -> u8 {
     }
     std::mem::forget(run); // The process is about to exit, so freeing the memory piece by piece would only take time.
     code
+}
+
+/// Lists the faults of a search, and returns the exit code. Returns `None` if the scenario has no search.
+fn list_search(file: &Path) -> Option<u8> {
+    let scenario = match load_scenario(file) {
+        Ok(scenario) => Some(scenario).filter(|scenario| scenario.programs.search.is_some())?,
+        Err(code) => return Some(repro::exit_code_of_wrong_file(file, code)),
+    };
+    let list = search::describe(&scenario).inspect_err(|why| eprintln!("{}: {why}", program::name()));
+    Some(list.inspect(|list| print!("{list}")).map_or(RunResult::Undecided.exit_code(), |_| 0))
 }
 
 impl Results {

@@ -42,7 +42,7 @@ const NUMBERS: [(&str, &str, i64); 6] = [
 ];
 /// The settings that shrinking never removes, because their defaults would make a run longer, or because they define
 /// what is tested.
-const KEPT: [&str; 5] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder"];
+const KEPT: [&str; 7] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder", "kubernetes", "compare"];
 /// The shortest `run_ms` that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
 /// The number of other interleavings (orders of tasks) that the shrunk run is tried with.
@@ -374,8 +374,10 @@ impl Shrinking<'_> {
     /// `one_is_enough`, no further candidate is started after the first such failure.
     fn failing(&mut self, candidates: &[Repro], one_is_enough: bool) -> Vec<(usize, Summary)> {
         let (dir, ends) = (&self.dir, self.ends);
-        // If the failure occurs before the faults end, the candidates need only a short recovery phase.
-        let is_early = self.failed_at_ms.is_some_and(|ms| ms <= self.best.run_ms());
+        // If the failure occurs before the faults end, the candidates need only a short recovery phase. A
+        // comparison needs the whole one.
+        let is_early =
+            self.failed_at_ms.is_some_and(|ms| ms <= self.best.run_ms()) && !self.best.settings.contains_key("compare");
         let (mut failing, runs, holding) = (Vec::new(), AtomicU64::new(0), &self.holding);
         let work = |(at, repro): &(usize, &Repro)| {
             let Found { seed, interleaving, bug, failure, .. } = &repro.found;

@@ -20,7 +20,10 @@ use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
 use super::{
-    common::{RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, run_one, try_with, usage_error},
+    common::{
+        RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, remove_surveys, run_one, try_with,
+        usage_error,
+    },
     fresh_seeds,
     interruption::{interruptible, is_interrupted},
 };
@@ -35,7 +38,7 @@ const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust
 /// Run scenarios with many seeds, and list the failures
 ///
 /// Runs that fail in the same way are grouped, with a command that repeats the smallest one. The three smallest runs of
-/// each group are saved.
+/// each group are saved. For a scenario with `[search]`, the report also says how many of its faults were tried.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  all runs hold: no checker found a violation\n  \
@@ -215,6 +218,7 @@ fn sweep(args: &Args) -> Result<u8, String> {
     };
     let report_so_far = || {
         bar.finish_and_clear();
+        remove_surveys();
         // Ignore write errors, because Ctrl-C may also have killed the process that reads this output.
         let _ = writeln!(io::stderr(), "{}: the sweep was interrupted", program::name());
         if !args.json {

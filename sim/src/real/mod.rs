@@ -111,7 +111,7 @@ async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Path) {
     let recorder = begin(shared);
     let params = runner::net_params(&scenario.network);
     let net = SimNet::new(SimTime::current(), params, Seed(*seed).child("net", 0), Arc::new(recorder.clone()));
-    let (programs, _cleanup) = runner::programs(plan, &net, &recorder);
+    let (programs, _cleanup) = runner::programs(plan, &net, runner::store_log(plan, &recorder));
     let clients = net.host(client_ip(PROGRAMS_MAX));
     let members = Arc::new(Mutex::new(Guests::start(&scenario.cluster, binary, &programs, net)));
     let run =

@@ -146,7 +146,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     let recorder = Recorder::new(time.clone(), Checkers::new(checkers), None);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, false, false), plan.wrap());
+    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, false, false), None, plan.wrap());
     let options = runner::cluster_options(&scenario);
     let options = ClusterOptions { advertised: client_urls, ..options };
     let cluster = Cluster::start(&options, seed, Arc::new(recorder.clone()), wrap);
@@ -161,6 +161,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
         operator,
         clients: vec![client_ip(OUTSIDE_NUMBER)],
         guests: Vec::new(),
+        interceptor: Default::default(),
         election: election(&scenario),
         end: NEVER_ENDS,
         expected_outcome: scenario.expect.outcome,
@@ -268,7 +269,7 @@ async fn finish(plan: &Plan, cluster: &Cluster, recorder: &Recorder, injector: &
         bug: plan.bug,
         seed,
     };
-    runner::start_clients(cluster, &common, None, &end);
+    runner::start_clients(cluster, &common, None, &end, client_ip);
     let recovered = time.now() + Duration::from_millis(scenario.recovery_phase_ms);
     end.set(recovered);
     time.sleep_until(recovered + Duration::from_millis(scenario.workload.timeout_ms)).await;

@@ -4,6 +4,7 @@
 pub mod publish;
 mod report;
 pub mod rows;
+mod search;
 mod totals;
 
 pub use self::{publish::publish, report::terminal, rows::Row, totals::Totals};

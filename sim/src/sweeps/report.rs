@@ -17,6 +17,9 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
     let mut line = |name: &str, text: String| out += &format!("{name:<11}{text}\n");
     line("simulated", format!("{} with {} acknowledged calls", totals.simulated(), totals.acknowledged));
     line("elections", totals.coverage.elections.to_string());
+    for (name, text) in notes(totals) {
+        line(name, text);
+    }
     for ((result, failure), group) in &totals.groups {
         let result = if *result == RunResult::Violated { "VIOLATED" } else { "UNDECIDED" };
         let summary = group.smallest();
@@ -35,6 +38,17 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
         line("missed", format!("no run reached these events and rare branches of a node: {}", missed.join(", ")));
     }
     out
+}
+
+/// Returns what is to say about all runs of a scenario together, each with a label.
+fn notes(totals: &Totals) -> Vec<(&'static str, String)> {
+    let mut notes = Vec::new();
+    for (name, scenario) in &totals.scenarios {
+        let name = if totals.scenarios.len() > 1 { format!("{name}: ") } else { String::new() };
+        notes.extend(scenario.searched.iter().map(|searched| ("search", format!("{name}{searched}"))));
+        notes.extend(scenario.doubts().into_iter().map(|doubt| ("UNDECIDED", format!("{name}{doubt}"))));
+    }
+    notes
 }
 
 fn runs_of(group: &Group) -> String {
@@ -63,6 +77,7 @@ pub fn markdown(totals: &Totals) -> String {
         totals.acknowledged,
         totals.coverage.elections
     );
+    out.extend(notes(totals).into_iter().map(|(label, text)| format!("\n{label}: {text}\n")));
     if !totals.groups.is_empty() {
         out += "\n| result | checker | expected, or what happened | runs | the smallest |\n|---|---|---|---:|---|\n";
     }
@@ -92,6 +107,9 @@ pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
             };
             let description: Vec<_> = scenario.failures.iter().map(describe).collect();
             status.set_message(first.to_string()).set_description(description.join("\n"));
+        } else if let Some(doubt) = scenario.doubts().first() {
+            status = TestCaseStatus::non_success(NonSuccessKind::Failure);
+            status.set_message(doubt.as_str());
         }
         let mut case = TestCase::new(name.clone(), status);
         case.set_time(Duration::from_millis(scenario.wall_ms)).set_system_out(format!("{} runs", scenario.runs));

@@ -7,6 +7,8 @@ use detcd_sim_core::{
     report::{RunResult, Summary},
 };
 
+use super::search::Searched;
+
 /// The number of runs that are kept for each kind of failure. The folders of all others are deleted, because a run
 /// needs about 20 MB.
 const KEPT: usize = 3;
@@ -30,6 +32,19 @@ pub struct Scenario {
     pub wall_ms: u64,
     /// The first run with each failure.
     pub failures: BTreeMap<(RunResult, Failure), Summary>,
+    pub searched: Option<Searched>,
+    /// The programs' assertions that some run must satisfy, and whether one has.
+    assertions: BTreeMap<String, bool>,
+}
+
+impl Scenario {
+    /// The reasons why the runs of this scenario together prove too little, although each of them may hold.
+    pub fn doubts(&self) -> Vec<String> {
+        let unsatisfied = self.assertions.iter().filter(|(_, is_satisfied)| !**is_satisfied);
+        let assertions = unsatisfied.map(|(assertion, _)| format!("no run has satisfied the assertion: {assertion}"));
+        let is_idle = self.searched.as_ref().is_some_and(|searched| searched.missed == self.runs);
+        assertions.chain(is_idle.then(|| "no run has met its fault".into())).collect()
+    }
 }
 
 /// Runs that failed in the same way.
@@ -58,6 +73,16 @@ impl Totals {
         let scenario = self.scenarios.entry(summary.scenario.clone()).or_default();
         scenario.runs += 1;
         scenario.wall_ms += summary.wall_ms;
+        for (assertion, is_satisfied) in &summary.assertions {
+            *scenario.assertions.entry(assertion.clone()).or_default() |= is_satisfied;
+        }
+        if let Some(choice) = summary.search {
+            scenario.searched.get_or_insert_default().add(choice, &summary);
+        }
+        // Such a run shows nothing about the programs, but the user has no fault to move either.
+        if summary.has_missed_its_place() {
+            return Some(summary);
+        }
         if summary.result == RunResult::Holds {
             self.holds += 1;
             return None;
@@ -94,7 +119,9 @@ impl Totals {
 
     /// Returns the result of all runs together.
     pub fn result(&self) -> RunResult {
-        self.groups.keys().next().map_or(RunResult::Holds, |(result, _)| *result)
+        let has_doubts = self.scenarios.values().any(|scenario| !scenario.doubts().is_empty());
+        let without_groups = if has_doubts { RunResult::Undecided } else { RunResult::Holds };
+        self.groups.keys().next().map_or(without_groups, |(result, _)| *result)
     }
 }
 

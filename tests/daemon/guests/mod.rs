@@ -1,6 +1,7 @@
 //! Runs unmodified programs, called guests, in the simulation, through `cargo sim` and `detcd-test`.
 //!
 //! Most tests run `specimen`, a small program that does what its arguments say.
+mod calls;
 mod checks;
 mod etcd_programs;
 mod faults;
@@ -11,6 +12,7 @@ mod machines;
 mod network;
 mod processes;
 mod refusals;
+mod search;
 
 use std::{fs, process::Command};
 

@@ -16,6 +16,8 @@ OUT = ROOT / "target/ecosystem-guests"
 PACKAGES = tomllib.loads((HERE / "packages.toml").read_text())
 PYTHON_SUITES: list[str] = PACKAGES["cpython-tests"]["suites"]
 GO_SUITES: list[str] = PACKAGES["go-tests"]["suites"]
+# With the flags of tests/reference-etcd/build.sh, Go finds many libraries in its cache.
+GO_ENV = {"CGO_ENABLED": "0", "GOFLAGS": "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"}
 # This is the user and group without privileges.
 NOBODY = 65534
 # This matches a line of the simulator's `--log programs=info`.
@@ -42,7 +44,7 @@ def ensure(name: str) -> None:
     if stamp(name).exists() and stamp(name).read_text() == version:
         return
     print(f"installing {name}", file=sys.stderr)
-    env = os.environ | {"HERE": str(HERE), "SUITES": " ".join(package.get("suites", []))}
+    env = os.environ | GO_ENV | {"HERE": str(HERE), "SUITES": " ".join(package.get("suites", []))}
 
     def call(*command: str | Path) -> None:
         if not shutil.which(command[0]):

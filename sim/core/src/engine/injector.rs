@@ -25,13 +25,19 @@ use parking_lot::Mutex;
 
 pub use crate::faults::context::Injected;
 use crate::{
-    faults::context::{Context, EarlyEnds, Injection, State, change_count},
+    faults::{
+        Targets,
+        context::{Context, EarlyEnds, Injection, State, change_count},
+    },
     monitor::{
         recorder::Recorder,
         target::{Candidates, Order, Target},
     },
-    programs::Guest,
-    scenario::schedule::{PlannedFault, Schedule, Start},
+    programs::{Guest, calls::Interceptor},
+    scenario::{
+        Cue,
+        schedule::{PlannedFault, Schedule, Start},
+    },
     workload::Operator,
 };
 
@@ -87,6 +93,7 @@ pub struct InjectorOptions {
     pub clients: Vec<IpAddr>,
     /// The machines of programs, which faults may name as targets.
     pub guests: Vec<Guest>,
+    pub interceptor: Interceptor,
     /// The cluster's election timeout.
     pub election: Duration,
     /// The time at which all faults end.
@@ -94,16 +101,27 @@ pub struct InjectorOptions {
     pub expected_outcome: ExpectedOutcome,
 }
 
-/// The targets chosen for a fault: nodes, or the machine of a program.
+/// The targets chosen for a fault: nodes, the machine of a program, or the calls of a program or machine.
+#[derive(Default)]
 struct Chosen {
     nodes: Vec<NodeNumber>,
     guest: Option<Guest>,
+    calls_of: Option<String>,
 }
 
 impl Injector {
     pub fn start(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
-        let InjectorOptions { initial_members, seed, operator, clients, guests, election, end, expected_outcome } =
-            options;
+        let InjectorOptions {
+            initial_members,
+            seed,
+            operator,
+            clients,
+            guests,
+            interceptor,
+            election,
+            end,
+            expected_outcome,
+        } = options;
         let context = Context {
             cluster: cluster.clone(),
             recorder: recorder.clone(),
@@ -113,6 +131,7 @@ impl Injector {
             initial_members,
             clients,
             guests,
+            interceptor,
             election,
             end,
             state: Mutex::default(),
@@ -318,28 +337,21 @@ impl Injector {
         }
     }
 
-    /// Injects the fault at the moment at which a node reaches the fault's trigger. If the fault cannot be injected at
-    /// that moment, it waits until the trigger is reached again.
+    /// Injects the fault at the moment of its cue. If the fault cannot be injected at that moment, it waits until the
+    /// cue comes again.
     async fn inject_when_triggered(&self, planned: &PlannedFault) {
-        let Start::When { trigger, by, from, until } = planned.start else { unreachable!("it has a time") };
-        let Context { time, recorder, .. } = &*self.context;
-        let mut obstacle = format!("the event that it waits for never happened ({trigger})");
+        let Start::When { ref cue, from, until } = planned.start else { unreachable!("it has a time") };
+        let time = &self.context.time;
+        let mut obstacle = format!("the event that it waits for never happened ({cue})");
         time.sleep_until(from).await;
         loop {
             let left = until.saturating_sub(time.now());
-            let triggered = recorder.wait_for(trigger, by.unwrap_or(planned.target));
-            let Some(Ok(node)) = executor::timeout(left, triggered).await else {
+            let Some(Some(targets)) = executor::timeout(left, self.wait_for_cue(planned, cue)).await else {
                 return self.give_up(planned, obstacle);
             };
             if time.now() >= planned.dropped_at {
                 return;
             }
-            let targets = match by {
-                None if planned.target != Target::All && planned.program.is_none() => {
-                    Chosen { nodes: vec![node], guest: None }
-                }
-                _ => self.choose(planned),
-            };
             let is_down = targets.nodes.iter().any(|target| !self.context.works(*target));
             let down = is_down.then(|| "its target was down".to_owned());
             match down.or_else(|| self.obstacle(planned, &targets)) {
@@ -350,6 +362,22 @@ impl Injector {
                 }
             }
         }
+    }
+
+    /// Waits for the cue, and returns the targets that the fault has at that moment.
+    async fn wait_for_cue(&self, planned: &PlannedFault, cue: &Cue) -> Option<Chosen> {
+        Some(match cue {
+            Cue::Node { trigger, by } => {
+                let node = self.context.recorder.wait_for(*trigger, by.unwrap_or(planned.target)).await.ok()?;
+                let is_target = by.is_none() && planned.target != Target::All && planned.program.is_none();
+                if is_target { Chosen { nodes: vec![node], ..Chosen::default() } } else { self.choose(planned) }
+            }
+            Cue::Write(trigger) => {
+                let machine = self.context.interceptor.wait_for(trigger.clone()).await.ok()?;
+                let is_target = planned.program.as_ref() == Some(&trigger.program);
+                if is_target { self.choose_program(planned, &machine) } else { self.choose(planned) }
+            }
+        })
     }
 
     async fn inject(&self, planned: &PlannedFault, targets: &Chosen, end: Duration) {
@@ -364,16 +392,26 @@ impl Injector {
         let guest = chosen.guest.as_ref();
         let (order, seed, dropped_at) = (planned.order, planned.seed, planned.dropped_at);
         let id = &planned.id.to_string();
-        let injection = Injection { context: &self.context, id, targets, guest, end, dropped_at, order, seed };
+        let program = chosen.calls_of.as_deref();
+        let injection = Injection { context: &self.context, id, targets, guest, program, end, dropped_at, order, seed };
         let effects = planned.fault.inject(&injection).await;
         self.finish(planned, targets, name, effects);
     }
 
     /// Chooses the fault's targets. The result is empty if there is no target now.
     fn choose(&self, planned: &PlannedFault) -> Chosen {
-        let Some(program) = &planned.program else {
-            return Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), guest: None };
-        };
+        match &planned.program {
+            Some(program) => self.choose_program(planned, program),
+            None => {
+                Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), ..Chosen::default() }
+            }
+        }
+    }
+
+    fn choose_program(&self, planned: &PlannedFault, program: &str) -> Chosen {
+        if planned.fault.properties().targets == Targets::Program {
+            return Chosen { calls_of: Some(program.to_owned()), ..Chosen::default() };
+        }
         let mut running: Vec<_> =
             self.context.guests.iter().filter(|guest| guest.is_called(program) && guest.works()).collect();
         let has_process = |guest: &&Guest| planned.fault.process().is_some_and(|it| !guest.processes(it).is_empty());
@@ -381,7 +419,7 @@ impl Injector {
             running.retain(has_process);
         }
         let guest = (!running.is_empty()).then(|| planned.seed.child("guest", 0).draws().one_of(&running).clone());
-        Chosen { nodes: Vec::new(), guest }
+        Chosen { guest, ..Chosen::default() }
     }
 
     /// The nodes among which this fault may choose its target.
@@ -400,14 +438,15 @@ impl Injector {
     }
 
     /// Returns the reason why the fault cannot be injected now, or `None` if it can be injected.
-    fn obstacle(&self, planned: &PlannedFault, Chosen { nodes: targets, guest }: &Chosen) -> Option<String> {
+    fn obstacle(&self, planned: &PlannedFault, Chosen { nodes: targets, guest, calls_of }: &Chosen) -> Option<String> {
         let moves_members = planned.fault.properties().moves_members;
         let is_moving = |target: &NodeNumber| self.context.state.lock().moving.contains(target);
         if self.context.state.lock().is_told_to_end(&planned.id.to_string()) {
             return Some("it was told to end".into());
         }
         if targets.is_empty() {
-            return guest.is_none().then(|| format!("there was no target (on = {})", planned.on()));
+            return (guest.is_none() && calls_of.is_none())
+                .then(|| format!("there was no target (on = {})", planned.on()));
         }
         if moves_members && targets.iter().any(is_moving) {
             return Some("another fault was replacing or moving its target".into());
@@ -422,9 +461,9 @@ impl Injector {
     }
 
     /// Counts and records the fault. Returns its name in the history.
-    fn begin(&self, planned: &PlannedFault, Chosen { nodes: targets, guest }: &Chosen) -> Text {
-        let name: Text =
-            Arc::from(guest.as_ref().map_or_else(|| name(planned, targets), |guest| name(planned, &[guest.name()])));
+    fn begin(&self, planned: &PlannedFault, Chosen { nodes: targets, guest, calls_of }: &Chosen) -> Text {
+        let program = guest.as_ref().map(Guest::name).or(calls_of.as_deref());
+        let name: Text = Arc::from(program.map_or_else(|| name(planned, targets), |program| name(planned, &[program])));
         let properties = planned.fault.properties();
         let mut state = self.context.state.lock();
         state.active.insert(name.clone());

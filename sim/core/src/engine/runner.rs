@@ -1,18 +1,17 @@
 //! One run: starts the cluster and its clients, injects the faults, ends them, lets the cluster recover, and collects
 //! what the checkers found.
-use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fs::File, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 
 use detcd_history::{Event, NodeNumber, Phase, Stamped, WATCH_CLIENTS_FROM};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_world::{
     addresses::client_ip,
-    cluster::{Cluster, Wrap},
+    cluster::Cluster,
     executor::{self, SimTime},
     net::{LinkParams, SimNet},
-    preview_check::PreviewCheck,
     seed::Seed,
 };
-use futures::future::{LocalBoxFuture, select};
+use futures::future::select;
 use parking_lot::Mutex;
 
 use super::{
@@ -23,136 +22,25 @@ use super::{
 pub use super::{
     ops::Ops,
     options::{checker_config, cluster_options, link, net_params},
+    plan::{Choice, Fork, Inside, Plan, Program, Recording},
 };
 use crate::{
     faults,
-    injected_bugs::InjectedBug,
     monitor::{
         coverage::Coverage,
-        recorder::{
-            Recorder,
-            guest_calls::{Fingerprints, GuestCalls},
-        },
-        replay_check::ProvenRecorder,
-        store_observer,
+        recorder::{Recorder, guest_calls::GuestCalls},
+        store_observer::{self, Feed},
         watchdog::{self, Abort, Ended, STALL},
     },
-    programs::{Cleanup, PROGRAMS, PROGRAMS_MAX, Programs, Settings, Stop},
-    scenario::{Recovers, Scenario, World, schedule::Schedule},
-    workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient},
+    programs::{Cleanup, Comparison, Log, PROGRAMS, PROGRAMS_MAX, Programs, Settings, StoreLog},
+    scenario::{Recovers, World},
+    workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient, WorkloadOptions},
 };
 
 /// The time limit for getting the lock on the history. A simulation that hangs may never release that lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The operator's client number, which gives it an address.
 const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
-
-/// Everything that defines a run.
-#[derive(Clone)]
-pub struct Plan {
-    pub scenario: Arc<Scenario>,
-    pub seed: u64,
-    /// A seed that decides only the order of tasks that are ready at the same time.
-    pub interleaving: u64,
-    /// A bug to inject into the nodes.
-    pub bug: Option<InjectedBug>,
-    /// A file that gets a line for every event in the run's hash.
-    pub trace: Option<PathBuf>,
-    /// Set if this run repeats an earlier run. Holds the fingerprints of the earlier run's system calls, with which
-    /// this run's system calls are compared.
-    pub repeats: Option<Fingerprints>,
-    pub fork: Option<Fork>,
-    pub recording: Recording,
-    /// A program that runs in place of the scenario's clients. The run is over when it ends.
-    pub program: Option<Program>,
-}
-
-/// Creates the future that runs in place of the scenario's clients.
-pub type Program = Arc<dyn Fn(Inside) -> LocalBoxFuture<'static, ()> + Send + Sync>;
-
-/// The parts of a run that a program can access.
-#[derive(Clone)]
-pub struct Inside {
-    pub cluster: Cluster,
-    pub recorder: Recorder,
-    pub injector: Injector,
-    pub programs: Programs,
-    pub scenario: Arc<Scenario>,
-    pub seed: Seed,
-}
-
-/// What is done with the events of a run. This changes nothing in the run itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Recording {
-    /// The events are kept and checked
-    Checked,
-    /// The events are kept, but not checked
-    Kept,
-    /// The events are neither kept nor checked
-    None,
-}
-
-/// A point in time at which a run diverges from the original run. The original run has the same plan, but without the
-/// fork.
-#[derive(Debug, Clone)]
-pub struct Fork {
-    pub at: Duration,
-    /// The ids of the faults that the forked run leaves out. An active fault ends at the fork, and a later one is never
-    /// injected.
-    pub without: Vec<String>,
-    /// The seed for message latencies after the fork. With 0, the latencies are those of the original run, until
-    /// leaving out a fault changes them.
-    pub latencies: u64,
-}
-
-impl Plan {
-    /// Creates a plan with the interleaving and the injected bug that the scenario file sets.
-    pub fn new(scenario: Scenario, seed: u64) -> Plan {
-        let (interleaving, bug) = (scenario.interleaving(), scenario.bug());
-        let scenario = Arc::new(scenario.of_seed(seed));
-        Plan {
-            scenario,
-            seed,
-            interleaving,
-            bug,
-            trace: None,
-            repeats: None,
-            fork: None,
-            recording: Recording::Checked,
-            program: None,
-        }
-    }
-
-    /// Whether programs of a user run in place of the simulator's clients.
-    pub fn has_programs(&self) -> bool {
-        self.program.is_some() || !self.scenario.programs.is_empty()
-    }
-
-    /// Returns a function that wraps a node's replica in a `PreviewCheck`. It also adds a flight recorder and an
-    /// injected bug, if the plan has them.
-    pub fn wrap(&self) -> Wrap {
-        let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
-        Arc::new(move |node, replica| match recorded_bytes {
-            0 => InjectedBug::wrap(bug, PreviewCheck::new(replica), node, seed),
-            bytes => InjectedBug::wrap(bug, PreviewCheck::new(ProvenRecorder::new(replica, bytes, node)), node, seed),
-        })
-    }
-
-    fn schedule(&self) -> Schedule {
-        let mut schedule = Schedule::new(&self.scenario, Seed(self.seed));
-        if let Some(fork) = &self.fork {
-            schedule.drop_faults(&fork.without, fork.at);
-        }
-        schedule
-    }
-
-    fn executor_seed(&self) -> u64 {
-        match self.interleaving {
-            0 => self.seed,
-            number => Seed(self.seed).child("interleaving", number).0,
-        }
-    }
-}
 
 /// The results of a run.
 pub struct Run {
@@ -284,7 +172,8 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let recorder = recorder(&plan, &time);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let cluster = start_cluster(&plan, &recorder);
+    let store = store_log(&plan, &recorder);
+    let cluster = start_cluster(&plan, &recorder, &store);
     let clients = client_addresses(&plan);
     let operator = client_ip(OPERATOR_NUMBER);
     set_client_links(&cluster, &clients, link(scenario.network.clients));
@@ -303,30 +192,24 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
         bug: plan.bug,
         seed,
     };
-    if !plan.has_programs() {
-        start_clients(&cluster, &common, scenario.calls.as_deref(), &end);
-    }
-    let (programs, _cleanup) = programs(&plan, &cluster.net, &recorder);
-    programs.start_all(&scenario.programs.all, scenario.programs.folder());
-    let schedule = plan.schedule();
+    let (programs, _cleanup) = programs(&plan, &cluster.net, store);
+    start_callers(&plan, &cluster, &common, &programs, &end);
     let election = Duration::from_millis(scenario.cluster.election_ms);
     let operator = Operator::new(cluster.net.host(operator), &recorder, election);
-    let initial_members = scenario.cluster.nodes;
-    let expected_outcome = scenario.expect.outcome;
     // A program may inject faults as long as it runs.
     let end_of_faults = if plan.program.is_some() { Duration::MAX } else { faults_end };
-    let guests = programs.guests();
     let options = InjectorOptions {
-        initial_members,
+        initial_members: scenario.cluster.nodes,
         seed,
         operator,
         clients,
-        guests,
+        guests: programs.guests(),
+        interceptor: programs.interceptor().clone(),
         election,
         end: end_of_faults,
-        expected_outcome,
+        expected_outcome: scenario.expect.outcome,
     };
-    let injector = Injector::start(&cluster, &recorder, &schedule, options);
+    let injector = Injector::start(&cluster, &recorder, &plan.schedule(), options);
     shared.lock().faults = injector.fault_stats.clone();
     if let Some(program) = &plan.program {
         program(Inside { cluster: cluster.clone(), recorder: recorder.clone(), injector, programs, scenario, seed })
@@ -342,17 +225,47 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     end_run(&cluster, &recorder, &shared, seed).await;
 }
 
-/// Creates the set of a run's programs. None of the programs has a machine yet.
-pub fn programs(plan: &Plan, net: &SimNet, recorder: &Recorder) -> (Programs, Cleanup) {
+/// Starts the simulator's clients, the scenario's programs and Kubernetes, as far as the plan has them.
+fn start_callers(plan: &Plan, cluster: &Cluster, common: &Common, programs: &Programs, end: &End) {
+    let list = &plan.scenario.programs;
+    let calls = plan.scenario.calls.as_deref();
+    if !plan.has_programs() {
+        start_clients(cluster, common, calls, end, client_ip);
+    } else if !list.is_empty() && list.has_clients {
+        let writers = Common { options: WorkloadOptions { watchers: 0, ..common.options.clone() }, ..common.clone() };
+        start_clients(cluster, &writers, calls, end, beside_programs);
+    }
+    programs.start_all(&list.all, list.folder());
+    list.kubernetes.iter().for_each(|kubernetes| programs.start_kubernetes(kubernetes, list.folder()));
+}
+
+/// The address of a client in a run in which programs have the first addresses.
+fn beside_programs(client: u64) -> IpAddr {
+    client_ip(OPERATOR_NUMBER + 1 + client)
+}
+
+/// Creates the log of a run's programs and of their changes to the store.
+pub fn store_log(plan: &Plan, recorder: &Recorder) -> StoreLog {
     recorder.with(|record| record.guest_calls.expected = plan.repeats.clone());
+    StoreLog::new(Log::new(recorder.clone()), &plan.scenario.programs.key_checks)
+}
+
+/// Creates the set of a run's programs. None of the programs has a machine yet.
+pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanup) {
     let scenario = &plan.scenario;
+    let comparison = scenario.programs.compare.as_ref().map(|compare| Comparison {
+        reference: plan.reference.clone(),
+        ignored: compare.ignore.clone(),
+        machines: scenario.programs.tested_machines(),
+    });
     let settings = Settings {
         members: scenario.cluster.nodes,
         wall: Duration::from_secs(scenario.clock.epoch_s),
         drift_ppm_max: scenario.clock.drift_ppm_max,
         patterns: scenario.programs.patterns.clone(),
+        comparison,
     };
-    Programs::new(net.clone(), recorder.clone(), Seed(plan.seed), settings)
+    Programs::new(net.clone(), store, Seed(plan.seed), settings)
 }
 
 /// Waits until `phases` completes or a program ends the run early. Then stops the programs, and stores their verdicts
@@ -362,9 +275,7 @@ pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()
     programs.finish();
     let mut shared = shared.lock();
     shared.checks = programs.verdicts();
-    if let Some(Stop::Failed(failure)) = programs.log().stop() {
-        shared.failure = Some(failure);
-    }
+    shared.failure = programs.failure();
 }
 
 /// Runs the phase with faults, and then the recovery phase.
@@ -399,7 +310,7 @@ async fn pass_phases(
 async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let (recorder, fault_stats) = (recorder(&plan, &SimTime::current()), shared.lock().faults.clone());
     shared.lock().recorder = Some(recorder.clone());
-    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, true, false), plan.wrap());
+    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, true, false), None, plan.wrap());
     let (scenario, seed, timing) = (plan.scenario.clone(), Seed(plan.seed), Seed(plan.executor_seed()));
     let (schedule, fork) = (plan.schedule(), plan.fork.filter(|fork| fork.latencies > 0));
     let fork = fork.map(|fork| (fork.at, Seed(fork.latencies)));
@@ -421,9 +332,10 @@ async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
     shared.breach = breach;
 }
 
-fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
+fn start_cluster(plan: &Plan, recorder: &Recorder, store: &StoreLog) -> Cluster {
     let witnesses = store_observer::witnesses(recorder, !plan.has_programs(), has_users(&plan.scenario));
-    let wrap = store_observer::wrap(witnesses.clone(), plan.wrap());
+    let feed = plan.has_programs().then(|| Feed::new(store.clone()));
+    let wrap = store_observer::wrap(witnesses.clone(), feed, plan.wrap());
     let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
     cluster.nodes.iter().for_each(|node| faults::record_drift(recorder, &node.machine));
     if let Some(run) = earlier_release::LINKED.get() {
@@ -470,13 +382,20 @@ async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
     time.sleep_until(until).await;
 }
 
-/// Starts the watchers and the clients. Without `calls`, the clients make random calls.
-pub fn start_clients(cluster: &Cluster, common: &Common, calls: Option<&[PlannedCall]>, end: &End) {
+/// Starts the watchers and the clients. Without `calls`, the clients make random calls. `address` gives each client
+/// its machine.
+pub fn start_clients(
+    cluster: &Cluster,
+    common: &Common,
+    calls: Option<&[PlannedCall]>,
+    end: &End,
+    address: fn(u64) -> IpAddr,
+) {
     for number in 0..common.options.watchers {
         let net = cluster.net.host(client_ip(WATCH_CLIENTS_FROM + number));
         executor::spawn(WatchClient::new(number, net, common).run());
     }
-    let client = |number| Client::new(number, cluster.net.host(client_ip(number)), common);
+    let client = |number| Client::new(number, cluster.net.host(address(number)), common);
     let Some(calls) = calls else {
         return (0..common.options.clients).for_each(|number| drop(executor::spawn(client(number).run(end.clone()))));
     };
@@ -490,12 +409,13 @@ fn client_addresses(Plan { scenario, program, .. }: &Plan) -> Vec<IpAddr> {
     if program.is_some() {
         return (0..PROGRAMS_MAX).map(client_ip).collect();
     }
-    if !scenario.programs.is_empty() {
-        return (0..scenario.programs.all.iter().map(|program| program.count).sum()).map(client_ip).collect();
-    }
     let watchers = (0..scenario.workload.watchers).map(|number| WATCH_CLIENTS_FROM + number);
     let planned = scenario.calls.iter().flatten().map(|call| call.client + 1).max();
     let callers = planned.unwrap_or(scenario.workload.clients);
+    if !scenario.programs.is_empty() {
+        let clients = (0..callers).filter(|_| scenario.programs.has_clients).map(beside_programs);
+        return (0..scenario.programs.machines().len() as u64).map(client_ip).chain(clients).collect();
+    }
     (0..callers).chain(watchers).map(client_ip).collect()
 }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::{
     monitor::{recorder::Recorder, target::Order},
-    programs::Guest,
+    programs::{Guest, calls::Interceptor},
     workload::Operator,
 };
 
@@ -30,6 +30,7 @@ pub struct Context {
     pub clients: Vec<IpAddr>,
     /// The machines of the scenario's programs.
     pub guests: Vec<Guest>,
+    pub interceptor: Interceptor,
     /// The cluster's election timeout. All waiting times are multiples of it.
     pub election: Duration,
     /// The time at which all faults end.
@@ -104,6 +105,8 @@ pub struct Injection<'a> {
     /// The target nodes. Empty if the target is a guest.
     pub targets: &'a [NodeNumber],
     pub guest: Option<&'a Guest>,
+    /// For a fault that hits calls, the name of their program or machine.
+    pub program: Option<&'a str>,
     /// The time at which the fault ends.
     pub end: Duration,
     /// The time at which a fork of the run drops this fault. If that is before `end`, the fault stops early, as far as

@@ -75,6 +75,15 @@ impl FaultFields<'_, '_> {
         }
     }
 
+    /// Visits a text that is empty by default, and is listed only if it is not.
+    pub fn text(&mut self, name: &'static str, doc: &str, value: &mut String) {
+        match self {
+            FaultFields::Read(fields) => *value = fields.text(name, doc, false).unwrap_or_default(),
+            FaultFields::Draw { .. } => {}
+            FaultFields::List(list) => list.extend((!value.is_empty()).then(|| (name, value.as_str().into()))),
+        }
+    }
+
     /// Visits an optional regular expression, which is listed only if it is set.
     pub fn pattern(&mut self, name: &'static str, doc: &str, value: &mut Option<Regex>) {
         match self {
@@ -111,7 +120,10 @@ fn span_to_toml(span: Span, number: impl Fn(i64) -> Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{faults::kinds, scenario::Scenario};
+    use crate::{
+        faults::{Targets, kinds},
+        scenario::Scenario,
+    };
 
     /// The fields that have no default, each with a valid value.
     const REQUIRED_FIELDS: [(&str, &str); 7] = [
@@ -132,6 +144,7 @@ mod tests {
                 "claim = 'It holds.'\nworld = '{world}'\ncluster = {{ nodes = 3, spares = 1 }}\n\
                  faults = [{{ duration_ms = 1, at_ms = [5], keep_quorum = false, {text} }}]\nexpect.outcome = 'refuses'"
             );
+            let text = if world == "full" { text + "\nprograms = [{ name = 'a', command = ['a'] }]" } else { text };
             let scenario = Scenario::parse("x.toml", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
             scenario.faults[0].fault.clone()
         };
@@ -140,12 +153,13 @@ mod tests {
         };
         for template in kinds() {
             let kind = template.kind();
+            let on = if template.properties().targets == Targets::Program { ", on = 'a'" } else { "" };
             let names: Vec<_> = template.to_toml().into_iter().map(|(name, _)| name).collect();
             let required = REQUIRED_FIELDS.iter().filter(|(name, _)| names.contains(name) && kind != "slow_fsync");
             let required: String = required.map(|(name, value)| format!(", {name} = {value}")).collect();
-            let ranges = read(&format!("kind = '{kind}'{required}"));
+            let ranges = read(&format!("kind = '{kind}'{on}{required}"));
             for fault in [ranges.clone(), ranges.draw(Seed(7))] {
-                let again = read(&format!("kind = '{kind}'{}", to_text(fault.to_toml())));
+                let again = read(&format!("kind = '{kind}'{on}{}", to_text(fault.to_toml())));
                 assert_eq!(format!("{fault:?}"), format!("{again:?}"));
             }
         }

@@ -4,8 +4,8 @@
 //! injection. To add a kind, write the struct and the impl in the file of its family, and add a template to the `kinds`
 //! of that file. The scenario reader, the JSON Schema, the schedule and the reports then pick it up automatically.
 //!
-//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs`
-//!   and `trials/` are the families,
+//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs`,
+//!   `trials/` and `calls.rs` are the families,
 //! - `fields.rs` reads, randomizes and lists the fields of a fault from one description,
 //! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
@@ -16,6 +16,7 @@
 //! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
 //!
 //! This module may use `fields`, `monitor`, `programs` and `workload`.
+mod calls;
 mod clock;
 pub mod context;
 mod corruption;
@@ -53,6 +54,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         membership::kinds(),
         repair::kinds(),
         trials::kinds(),
+        calls::kinds(),
     ];
     families.into_iter().flatten().collect()
 }
@@ -127,6 +129,8 @@ pub struct Properties {
     pub is_harmless: bool,
     /// Whether the target may be the machine of a program.
     pub hits_programs: bool,
+    /// Whether the fault writes to the store, which the checkers of the simulator's own clients cannot account for.
+    pub needs_programs: bool,
 }
 
 /// The targets that one injection of a fault may have.
@@ -136,6 +140,8 @@ pub enum Targets {
     OneNode,
     /// One machine on which no member runs.
     OneSpare,
+    /// The calls of a program, on all its machines or on the one that the fault names.
+    Program,
 }
 
 impl Properties {
@@ -148,6 +154,7 @@ impl Properties {
         reconfigures: false,
         is_harmless: false,
         hits_programs: false,
+        needs_programs: false,
     };
     pub(crate) const OF_ANY_MACHINE: Properties = Properties { hits_programs: true, ..Properties::NONE };
 }

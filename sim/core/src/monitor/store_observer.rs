@@ -13,11 +13,11 @@ use detcd_core::{
     consensus::Entry,
     error::RequestError,
     event::NodeEvent,
-    mvcc::Store,
+    mvcc::{Record, Store},
     proto::etcdserverpb::InternalRaftRequest,
     replica::{Answer, Input, LeaseRequest, Output, Status, Work},
     state_machine::{Response, StateMachine, command::Command, membership::ConfChange},
-    types::{Ticket, TraceId},
+    types::{Revision, Ticket, TraceId},
 };
 use detcd_history::{Event, Identity, LeaseAnswer, Nanos, NodeNumber, OperatorRequest};
 use detcd_node::driver::Step;
@@ -107,7 +107,41 @@ impl Witness {
     }
 }
 
+/// Gets what happens to the cluster's store, once and in order, from the node that is the first to know.
+pub trait Listener: Send + Sync {
+    /// Called with the records of one revision.
+    fn changed(&self, node: NodeNumber, records: &[&Record]);
+
+    fn lease_expired(&self, lease: i64);
+}
+
+/// A listener, and the last revision that it has got.
+pub struct Feed(Box<dyn Listener>, Mutex<Revision>);
+
+impl Feed {
+    pub fn new(listener: impl Listener + 'static) -> Arc<Feed> {
+        Arc::new(Feed(Box::new(listener), Mutex::default()))
+    }
+
+    fn after_step(&self, node: NodeNumber, store: &Store, outputs: &[Output]) {
+        let Feed(listener, last) = self;
+        for output in outputs {
+            if let Output::Note(NodeEvent::LeaseExpired { lease, .. }) = output {
+                listener.lease_expired(lease.0);
+            }
+        }
+        let mut last = last.lock();
+        if store.revision() > *last {
+            let records: Vec<_> = store.history(Revision(last.0 + 1)).collect();
+            let revisions = records.chunk_by(|one, next| one.modified() == next.modified());
+            revisions.for_each(|records| listener.changed(node, records));
+            *last = store.revision();
+        }
+    }
+}
+
 struct StoreObserver {
+    feed: Option<Arc<Feed>>,
     replica: Box<dyn Step>,
     witness: Witness,
     /// The unanswered lease requests, each with its arrival time.
@@ -116,11 +150,21 @@ struct StoreObserver {
 }
 
 /// Returns a function that wraps a replica first with `inner`, and then in a `StoreObserver`.
-pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, inner: Wrap) -> Wrap {
+pub fn wrap(
+    witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static,
+    feed: Option<Arc<Feed>>,
+    inner: Wrap,
+) -> Wrap {
     Arc::new(move |node, replica| {
         let (replica, witness) = (inner(node, replica), witnesses(node));
         witness.store(&replica.state_machine().store);
-        Box::new(StoreObserver { replica, witness, leases: BTreeMap::new(), queues: Queues::default() })
+        Box::new(StoreObserver {
+            feed: feed.clone(),
+            replica,
+            witness,
+            leases: BTreeMap::new(),
+            queues: Queues::default(),
+        })
     })
 }
 
@@ -156,6 +200,9 @@ impl Step for StoreObserver {
             }
         }
         acceptance.into_iter().for_each(|event| self.witness.recorder.record(event));
+        if let Some(feed) = &self.feed {
+            feed.after_step(self.witness.node, &self.replica.state_machine().store, &out[before..]);
+        }
         let installs = |output: &Output| matches!(output, Output::Note(NodeEvent::SnapshotInstalled { .. }));
         if out[before..].iter().any(installs) {
             self.witness.store(&self.replica.state_machine().store);

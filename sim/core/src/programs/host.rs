@@ -10,18 +10,20 @@ use std::{
 
 use detcd_guest::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall};
 use detcd_history::{Host as Peer, Text};
+use detcd_kubernetes::{self as kubernetes, Balancer};
 use detcd_node::runtime::host::Clock;
 use detcd_world::{
     addresses::{CLIENT_PORT, host_of},
     clock::SimClock,
-    net::{self, Backoff, ProcessNet, SimListener, SimStream},
+    net::{self, Backoff, ProcessNet, SimListener},
 };
 use futures::{FutureExt, future::LocalBoxFuture};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
-    capture::{Calls, Observed},
+    calls::{Calls, Observed},
+    options::ProgramOptions,
     version_4,
 };
 use crate::monitor::recorder::Recorder;
@@ -42,12 +44,16 @@ pub struct Host {
     pub net: ProcessNet,
     pub hosts: Hosts,
     pub calls: Calls,
+    pub balancer: Balancer,
+    /// The number of this start of the program, counted from 1.
+    pub start: u64,
+    pub options: ProgramOptions,
     pub recorder: Recorder,
     pub print: Box<Print>,
 }
 
 /// A callback that gets each line that a guest prints.
-type Print = dyn Fn(Output, &str);
+type Print = dyn Fn(Output, u64, &str);
 
 /// Fails unless the address is in the subnet of the members or in that of the programs.
 fn check_route(to: SocketAddrV4) -> io::Result<()> {
@@ -89,13 +95,19 @@ impl Machine for Host {
     fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
         let net = self.net.clone();
         let calls = self.calls.clone();
+        // As with a Service in Kubernetes, the connection goes directly to the server that the balancer chooses.
+        let server = (to == kubernetes::ADDRESS).then(|| self.balancer.choose(self.number + self.start));
         let connect = async move {
-            let record = |error: &io::Error| calls.not_connected(to.to_string(), error);
+            let is_to_store = server.is_some() || to.port() == CLIENT_PORT;
+            let record = |error: &io::Error| calls.not_connected(&to.to_string(), error, is_to_store);
             check_route(to).inspect_err(record)?;
-            let stream = net.connect_from(port, ((*to.ip()).into(), to.port())).await.inspect_err(record)?;
-            let observed = match host_of(stream.peer()) {
-                Peer::Node(node) if to.port() == CLIENT_PORT => calls.observe(stream, node),
-                _ => calls.observe_end(stream, to.to_string()),
+            let server = server.transpose().inspect_err(record)?;
+            let address = server.as_ref().map_or(to, |server| server.address);
+            let stream = net.connect_from(port, ((*address.ip()).into(), address.port())).await.inspect_err(record)?;
+            let observed = match (server, host_of(stream.peer())) {
+                (Some(server), _) => calls.observe_kubernetes(stream, &server.name),
+                (None, Peer::Node(node)) if to.port() == CLIENT_PORT => calls.observe(stream, node),
+                _ => calls.observe_end(stream, &to.to_string()),
             };
             Ok(Connection::boxed(observed, to))
         };
@@ -103,7 +115,7 @@ impl Machine for Host {
     }
 
     fn found_no_listener(&self, to: SocketAddr) {
-        self.calls.not_connected(to.to_string(), &io::ErrorKind::ConnectionRefused.into());
+        self.calls.not_connected(&to.to_string(), &io::ErrorKind::ConnectionRefused.into(), false);
     }
 
     fn send(&self, Datagram { from, to, payload }: Datagram) -> io::Result<()> {
@@ -120,8 +132,8 @@ impl Machine for Host {
         Poll::Ready(Datagram { from, to, payload: data.map_or(Payload::PortUnreachable, Payload::Data) })
     }
 
-    fn print(&self, output: Output, line: &str) {
-        (self.print)(output, line);
+    fn print(&self, output: Output, thread: u64, line: &str) {
+        (self.print)(output, thread, line);
     }
 
     fn returned(&self, call: SystemCall) {
@@ -129,7 +141,9 @@ impl Machine for Host {
     }
 
     fn refused(&self, call: &SystemCall) {
-        self.recorder.refused_call(&self.name, call);
+        if !self.options.is_infrastructure && !self.options.harmless_refusals.iter().any(|name| name == call.name) {
+            self.recorder.refused_call(&self.name, call);
+        }
     }
 }
 
@@ -142,19 +156,19 @@ impl Listener for Port {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Box<dyn Stream>>> {
         self.listener.poll_accept(cx).map_ok(|stream| {
             let peer = SocketAddrV4::new(version_4(stream.peer()), stream.source_port());
-            Connection::boxed(self.calls.observe_end(stream, peer.ip().to_string()), peer)
+            Connection::boxed(self.calls.observe_end(stream, &peer.ip().to_string()), peer)
         })
     }
 }
 
 struct Connection {
-    stream: Observed<SimStream>,
+    stream: Observed,
     peer: SocketAddrV4,
 }
 
 impl Connection {
     /// Wraps a new connection. As on Linux, it sends no keepalive probes until it is told to.
-    fn boxed(stream: Observed<SimStream>, peer: SocketAddrV4) -> Box<dyn Stream> {
+    fn boxed(stream: Observed, peer: SocketAddrV4) -> Box<dyn Stream> {
         stream.inner().close_at_death();
         let mut connection = Connection { stream, peer };
         connection.set_keep_alive(None);
@@ -168,13 +182,11 @@ impl Stream for Connection {
     }
 
     fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.stream.inner().poll_writable(cx)
+        self.stream.poll_writable(cx)
     }
 
     fn poll_failure(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        let error = ready!(self.stream.inner().poll_failure(cx));
-        self.stream.has_failed(&error);
-        Poll::Ready(error)
+        self.stream.poll_failure(cx)
     }
 
     fn set_resets_at_close(&mut self, resets: bool) {

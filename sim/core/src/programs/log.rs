@@ -5,7 +5,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use detcd_history::{Event, ProgramEvent};
+use detcd_history::{Event, ProgramEvent, Text};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
@@ -49,22 +49,31 @@ impl Log {
 
     /// Fails the run because a check has failed.
     pub fn fail(&self, program: &str, why: String) {
-        self.fail_as("check", program, why);
+        self.fail_as("check", None, program, why);
+    }
+
+    /// Fails the run because of what the programs have done to the store. `key` is the name of the key that shows it.
+    pub(super) fn fail_about(&self, key: Option<Text>, program: &str, why: String) {
+        self.blame_for("check", key, program, why);
     }
 
     /// Fails the run because a guest does not work. If the simulator has refused a call of any guest, that may be the
     /// cause, so the run is undecided instead.
     pub fn blame(&self, kind: &'static str, program: &str, why: String) {
+        self.blame_for(kind, None, program, why);
+    }
+
+    fn blame_for(&self, kind: &'static str, key: Option<Text>, program: &str, why: String) {
         match self.0.recorder.with(|record| record.guest_calls.excuse(&why)) {
             Some(excuse) => self.give_up(excuse),
-            None => self.fail_as(kind, program, why),
+            None => self.fail_as(kind, key, program, why),
         }
     }
 
     /// Fails the run with this [`Abort::kind`].
-    fn fail_as(&self, kind: &'static str, program: &str, why: String) {
+    fn fail_as(&self, kind: &'static str, key: Option<Text>, program: &str, why: String) {
         if self.stop().is_none() {
-            self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into() });
+            self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into(), key });
             self.end(Stop::Failed(Abort { kind, text: why }));
         }
     }

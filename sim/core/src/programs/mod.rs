@@ -1,24 +1,25 @@
 //! A user's programs, which run beside the members: their machines, their requests to the cluster, and their checks.
 //!
 //! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
-//! [`capture`] and the [`checks`] with guests.
+//! [`calls`] and the [`checks`] with guests.
 //!
-//! - `options.rs` reads a scenario's programs, and `patterns.rs` reads its checks.
+//! - `options.rs` reads a scenario's programs.
 //! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
 //!   sockets.
-//! - `output.rs` feeds printed lines to the checks.
+//! - `calls/` records the calls of programs and lets faults hit them. `store/` records what the calls change.
+//! - `checks/` judges the programs.
+//! - `kubernetes/` starts a control plane.
 //! - `log.rs` records what programs do, and why they end the run.
 //!
 //! This module may use `fields`, `monitor` and `workload`.
-pub mod capture;
+pub mod calls;
 pub mod checks;
 mod guest;
 mod host;
+mod kubernetes;
 mod log;
 mod options;
-mod output;
-mod patterns;
-mod words;
+mod store;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -30,6 +31,7 @@ use std::{
 pub use detcd_guest::User;
 use detcd_guest::{Disk, Installation};
 use detcd_history::NodeNumber;
+use detcd_kubernetes::Balancer;
 use detcd_oracle::checkers::Verdict;
 use detcd_world::{
     addresses::{client_ip, client_url, node_ip},
@@ -40,15 +42,22 @@ use detcd_world::{
 };
 use parking_lot::Mutex;
 
-use self::{checks::Checks, guest::Setup, host::Hosts, output::Reader};
+use self::{
+    calls::{Caller, Calls, Interceptor},
+    checks::{Checks, output::Reader},
+    guest::Setup,
+    host::Hosts,
+    kubernetes::ControlPlane,
+};
 pub use self::{
+    checks::{comparison::Comparison, output::MARK, patterns::Pattern},
     guest::{Guest, GuestProcess, Pause},
+    kubernetes::{API_SERVER, KubernetesOptions, MANAGER},
     log::{Log, Stop},
     options::{OnExit, ProgramOptions},
-    output::MARK,
-    patterns::Pattern,
+    store::StoreLog,
 };
-use crate::monitor::recorder::Recorder;
+use crate::monitor::watchdog::Abort;
 
 /// The maximum number of machines for the programs of a run. The client numbers of these machines are below this value.
 pub const PROGRAMS_MAX: u64 = 200;
@@ -68,6 +77,9 @@ struct Shared {
     checks: Checks,
     reader: Arc<Reader>,
     hosts: Hosts,
+    store: StoreLog,
+    interceptor: Interceptor,
+    balancer: Balancer,
     state: Mutex<State>,
 }
 
@@ -76,6 +88,8 @@ struct State {
     guests: Vec<Guest>,
     /// The number of machine addresses that have been allocated.
     machines: u64,
+    /// The report row of the comparison, once the run is over.
+    compared: Option<(&'static str, Verdict)>,
 }
 
 pub struct Settings {
@@ -85,20 +99,32 @@ pub struct Settings {
     pub wall: Duration,
     pub drift_ppm_max: u32,
     pub patterns: Vec<Pattern>,
+    pub comparison: Option<Comparison>,
 }
 
 /// Ends all guests and frees their disks when it is dropped, even during a panic.
 pub struct Cleanup(Programs);
 
 impl Programs {
-    pub fn new(net: SimNet, recorder: Recorder, seed: Seed, settings: Settings) -> (Programs, Cleanup) {
-        let log = Log::new(recorder);
+    pub fn new(net: SimNet, store: StoreLog, seed: Seed, settings: Settings) -> (Programs, Cleanup) {
+        let log = store.log().clone();
         let checks = Checks::new(log.clone());
         let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), log.clone()));
         let member = |number| (NodeNumber(number).to_string(), version_4(node_ip(number)));
         let hosts = Arc::new(Mutex::new((1..=settings.members).map(member).collect()));
-        let programs =
-            Programs(Arc::new(Shared { net, seed, settings, log, checks, reader, hosts, state: Mutex::default() }));
+        let programs = Programs(Arc::new(Shared {
+            net,
+            seed,
+            settings,
+            log,
+            checks,
+            reader,
+            hosts,
+            store,
+            interceptor: Interceptor::default(),
+            balancer: Balancer::default(),
+            state: Mutex::default(),
+        }));
         (programs.clone(), Cleanup(programs))
     }
 
@@ -108,6 +134,15 @@ impl Programs {
 
     pub fn checks(&self) -> &Checks {
         &self.0.checks
+    }
+
+    pub fn interceptor(&self) -> &Interceptor {
+        &self.0.interceptor
+    }
+
+    /// Returns the recorder for the calls of a machine.
+    pub fn calls(&self, caller: Caller) -> Calls {
+        Calls::new(caller, self.0.log.clone(), self.0.store.clone(), self.0.interceptor.clone())
     }
 
     pub fn guests(&self) -> Vec<Guest> {
@@ -133,16 +168,43 @@ impl Programs {
         }
     }
 
+    /// Starts a control plane, and keeps the programs that were added so far from starting before it is ready.
+    pub fn start_kubernetes(&self, options: &KubernetesOptions, folder: &Path) {
+        let Shared { net, log, hosts, store, balancer, .. } = &*self.0;
+        let launches = match options.launches(folder) {
+            Ok(launches) => launches,
+            Err(why) => return log.give_up(format!("Kubernetes does not start: {why}")),
+        };
+        let programs = self.guests();
+        hosts.lock().push((detcd_kubernetes::HOST.into(), *detcd_kubernetes::ADDRESS.ip()));
+        self.start_all(&launches, folder);
+        let control_plane = ControlPlane {
+            options: options.clone(),
+            parts: self.guests().split_off(programs.len()),
+            programs,
+            balancer: balancer.clone(),
+            net: net.sockets((*detcd_kubernetes::ADDRESS.ip()).into()),
+            store: store.clone(),
+            log: log.clone(),
+        };
+        control_plane.start();
+    }
+
     /// Makes the machine for this instance of a program. If that fails, the run ends.
     pub fn add(&self, options: &ProgramOptions, instance: u64, address: IpAddr, folder: &Path) -> Guest {
-        let Shared { net, seed, settings, log, reader, hosts, state, .. } = &*self.0;
+        let Shared { net, seed, settings, log, reader, hosts, store, balancer, state, .. } = &*self.0;
         let name = options.instance(instance);
         let urls: Vec<_> = (1..=settings.members).map(|number| client_url(NodeNumber(number))).collect();
         let command = options.command(instance, address, &urls.join(","), folder);
         let seed = seed.child(&format!("guest {name}"), 0);
         let disk = options.files(instance, folder).and_then(|files| {
-            let installation =
-                Installation { files, user: options.user, wall: settings.wall, seed: seed.child("disk", 0).0 };
+            let installation = Installation {
+                files,
+                texts: options.texts.clone(),
+                user: options.user,
+                wall: settings.wall,
+                seed: seed.child("disk", 0).0,
+            };
             Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
         });
         let host = (name.clone(), version_4(address));
@@ -152,7 +214,15 @@ impl Programs {
         }
         let mut state = state.lock();
         let number = state.guests.len() as u64;
+        let caller = Caller {
+            program: options.name.as_str().into(),
+            machine: name.as_str().into(),
+            retries_per_second_max: options.retries_per_second_max,
+        };
         let setup = Setup {
+            calls: self.calls(caller),
+            store: store.clone(),
+            balancer: balancer.clone(),
             clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
             name: name.into(),
             number,
@@ -169,13 +239,23 @@ impl Programs {
         guest
     }
 
-    /// Called when the run is over. Fails the run if a program should have exited or printed a required line by now,
-    /// but has not. Then kills the guests. This must happen before the members stop, so that no guest complains that
-    /// the members are gone.
+    /// Called when the run is over. Evaluates the checks that are about its end, and then kills the guests. This must
+    /// happen before the members stop, so that no guest complains that the members are gone.
     pub fn finish(&self) {
         self.guests().iter().for_each(Guest::expect_done);
         self.0.reader.expect_printed();
+        self.0.store.finish();
+        let comparison = self.0.settings.comparison.as_ref().filter(|_| self.0.log.stop().is_none());
+        self.0.state.lock().compared = comparison.map(|comparison| comparison.finish(&self.0.log));
         self.guests().iter().for_each(Guest::abandon);
+    }
+
+    /// Returns the failure that has ended the run, if there is one.
+    pub fn failure(&self) -> Option<Abort> {
+        let Stop::Failed(mut failure) = self.0.log.stop()? else { return None };
+        let comparison = self.0.settings.comparison.as_ref();
+        failure.text.extend(comparison.and_then(|comparison| comparison.first_difference(&self.0.log, &failure.text)));
+        Some(failure)
     }
 
     /// Returns the verdicts of the checks, as rows of a report. If the run has ended early as undecided, the only row
@@ -187,12 +267,12 @@ impl Programs {
             None => {}
         }
         let mut rows = self.0.checks.verdicts(|kind, name| self.0.reader.why_idle(kind, name));
-        rows.extend(self.0.reader.verdict());
+        rows.extend(self.0.reader.verdicts().chain(self.0.store.verdict()).chain(self.0.state.lock().compared.clone()));
         let exits = self.guests().iter().map(Guest::checked_exits).sum();
         rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
         if rows.is_empty() {
-            let why = "no check ran. Let a program print a line such as `@detcd enter NAME`, give the scenario `[[checks]]` for its \
-                       log, or let it end with on_exit = 'done'";
+            let why = "no check ran. Let a program print a line such as `@detcd enter NAME`, give the scenario `[[checks]]` or \
+                       `[compare]`, or let a program end with on_exit = 'done'";
             rows.push(("checks", Verdict::Undecided { why: why.into() }));
         }
         rows

@@ -27,6 +27,14 @@ pub struct ProgramOptions {
     pub exit_codes: Vec<u64>,
     pub restart_ms: u64,
     pub may_panic: bool,
+    /// The names of the system calls whose refusal does not excuse a failure.
+    pub harmless_refusals: Vec<String>,
+    /// See [`Caller`](super::calls::Caller).
+    pub retries_per_second_max: Option<u64>,
+    /// Files that are created on each machine, as their contents by their absolute paths.
+    pub texts: BTreeMap<PathBuf, String>,
+    /// Whether the program is a part of Kubernetes that serves the programs under test.
+    pub is_infrastructure: bool,
 }
 
 /// The action to take when a process ends by itself.
@@ -50,6 +58,7 @@ const DAY_MS: i64 = 86_400_000;
 const START_MS: i64 = 2_500;
 const COUNT_MAX: u64 = 50;
 const RESTART_MS: u64 = 1_000;
+const RETRIES_PER_SECOND_MAX: u64 = 200;
 const COMMAND_DOC: &str = "This list has the program's binary, followed by its arguments. It is required. A path with \
     a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
     replaced in the arguments:\n\n\
@@ -74,10 +83,15 @@ impl ProgramOptions {
             exit_codes: vec![0],
             restart_ms: RESTART_MS,
             may_panic: false,
+            harmless_refusals: Vec::new(),
+            retries_per_second_max: None,
+            texts: BTreeMap::new(),
+            is_infrastructure: false,
         }
     }
 
-    pub fn read(fields: &mut Fields) -> ProgramOptions {
+    /// Reads an entry of `programs`. Kubernetes restarts a program that exits, so `is_in_kubernetes` changes defaults.
+    pub fn read(fields: &mut Fields, is_in_kubernetes: bool) -> ProgramOptions {
         let doc = "The name is the host name of the program's machine. If `count` is above 1, the machines are \
                    numbered: `worker-1`, `worker-2`. Use lowercase letters, digits and hyphens, and start with a \
                    letter.";
@@ -111,27 +125,47 @@ impl ProgramOptions {
         let doc = "The program is started for the first time when the run has lasted this long. The default leaves the \
                    cluster time to elect a leader.";
         let start_ms = fields.span("start_ms", doc, 0..=DAY_MS, Some(START_MS));
-        let exit_doc = "This says what happens if the program exits by itself.\n\n\
+        let name = name.unwrap_or_default();
+        let mut options =
+            ProgramOptions { name, command, env, files, user, count, start_ms, ..ProgramOptions::new(String::new()) };
+        options.read_failures(fields, is_in_kubernetes);
+        options
+    }
+
+    /// Reads the fields that say what counts as a failure of the program.
+    fn read_failures(&mut self, fields: &mut Fields, is_in_kubernetes: bool) {
+        let exit_doc = "This says what happens if the program exits by itself. In a scenario with `[kubernetes]`, the \
+                        default is `restart`.\n\n\
                         - `fail`: The run fails.\n\
                         - `restart`: The program starts again after the delay set in `restart_ms`.\n\
                         - `stay`: The program stays down.\n\
                         - `done`: The program stays down, and the run fails unless the program has exited by the end.";
-        let on_exit = fields.choice("on_exit", exit_doc, &ON_EXIT, OnExit::Fail);
-        let doc = "The program is allowed to exit with these codes. By default only 0 is allowed. If the program ends \
-                   in any other way, the run fails. To use this field, set `on_exit` to a value other than `fail`.";
-        let exit_codes = fields.numbers("exit_codes", doc).unwrap_or(vec![0]);
+        let on_exit =
+            fields.choice("on_exit", exit_doc, &ON_EXIT, if is_in_kubernetes { OnExit::Restart } else { OnExit::Fail });
+        let doc = "The program is allowed to exit with these codes. If it ends in any other way, the run fails. By \
+                   default only 0 is allowed. A program that Kubernetes restarts can also exit with 1, as an operator \
+                   does when it loses its leadership. To use this field, set `on_exit` to a value other than `fail`.";
+        let default = if is_in_kubernetes && on_exit == OnExit::Restart { vec![0, 1] } else { vec![0] };
+        let exit_codes = fields.numbers("exit_codes", doc).unwrap_or(default);
         if on_exit == OnExit::Fail && fields.is_set("exit_codes") {
             fields.wrong("exit_codes", "on_exit = fail allows no exit at all; set on_exit to restart, stay or done");
         } else if exit_codes.is_empty() || exit_codes.iter().any(|code| *code > 255) {
             fields.wrong("exit_codes", "expected at least one number from 0 to 255");
         }
         let restart_doc = "With `on_exit = \"restart\"`, the program starts again this long after it has exited.";
-        let restart_ms = fields.number("restart_ms", restart_doc, 1..=DAY_MS as u64, RESTART_MS);
+        self.on_exit = on_exit;
+        self.exit_codes = exit_codes;
+        self.restart_ms = fields.number("restart_ms", restart_doc, 1..=DAY_MS as u64, RESTART_MS);
         let doc = "If false, the run fails when the program's standard error shows a Rust or Go panic, or an uncaught \
                    exception in a thread.";
-        let may_panic = fields.flag("may_panic", doc, false);
-        let name = name.unwrap_or_default();
-        ProgramOptions { name, command, env, files, user, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
+        self.may_panic = fields.flag("may_panic", doc, false);
+        let doc = "If the simulator has refused a system call, a later failure of any program is undecided. That does \
+                   not apply to this program's calls with these names, such as `unshare`.";
+        self.harmless_refusals = fields.texts("harmless_refusals", doc).unwrap_or_default();
+        let doc = "The run fails if the same call to etcd or Kubernetes fails more often than this within one second on \
+                   one machine, because the program then retries without a pause.";
+        let retries = fields.number("retries_per_second_max", doc, 1..=1_000_000, RETRIES_PER_SECOND_MAX);
+        self.retries_per_second_max = Some(retries);
     }
 
     /// The name of the machine with this number, counted from 1.
@@ -171,17 +205,13 @@ impl ProgramOptions {
     /// Fails if the program does not exist.
     pub fn program(&self, folder: &Path) -> Result<PathBuf, String> {
         let name = &self.command[0].replace("{folder}", &absolute(folder));
-        let is_program =
-            |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
         let found = if name.contains('/') {
             let path = folder.join(name);
             let why = if path.exists() { "is not an executable file" } else { "does not exist; build it first" };
             is_program(&path).then(|| path.clone()).ok_or_else(|| format!("{} {why}", tidy(&path).display()))?
         } else {
-            let mut candidates =
-                env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect::<Vec<_>>().into_iter();
-            let found = candidates.find_map(|directory| Some(directory.join(name)).filter(is_program));
-            found.ok_or_else(|| format!("{name} is not in PATH; for a file beside the scenario write ./{name}"))?
+            find_in_path(name)
+                .ok_or_else(|| format!("{name} is not in PATH; for a file beside the scenario write ./{name}"))?
         };
         path::absolute(&found).map_err(|error| format!("{}: {error}", found.display()))
     }
@@ -210,13 +240,22 @@ impl ProgramOptions {
     }
 }
 
+pub(super) fn is_program(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+}
+
+pub(super) fn find_in_path(name: &str) -> Option<PathBuf> {
+    let directories = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&directories).map(|directory| directory.join(name)).find(|path| is_program(path))
+}
+
 /// Replaces each placeholder with its value.
 fn fill(text: &str, values: &[(&str, &str)]) -> String {
     values.iter().fold(text.to_owned(), |text, (place, value)| text.replace(place, value))
 }
 
 /// Returns the canonical path of a folder, so that a run does not depend on how the scenario's path was spelled.
-fn absolute(folder: &Path) -> String {
+pub(super) fn absolute(folder: &Path) -> String {
     let path = folder.canonicalize().or_else(|_| path::absolute(folder));
     path.as_deref().unwrap_or(folder).display().to_string()
 }

@@ -63,15 +63,17 @@ pub fn briefly(run: &Run) -> String {
     Names::new(&run.history).apply(&out)
 }
 
-/// Describes what the programs did last, for a run that proves nothing.
-pub fn last_of_programs(run: &Run) -> String {
-    let mut out = String::new();
-    let is_line =
-        |stamped: &&Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Printed { .. }, .. });
-    let mut lines: Vec<_> = run.history.iter().rev().filter(is_line).take(LINES_SHOWN).map(describe_event).collect();
+/// Describes what the programs did last, for a run that proves nothing. The `control_plane` is left out, because it is
+/// always busy.
+pub fn last_of_programs(run: &Run, control_plane: &[String]) -> String {
+    let is_own = |it: &&Stamped| !matches!(&it.event, Event::Program { program, .. } if control_plane.iter().any(|name| **name == **program));
+    let events = run.history.iter().filter(is_own);
+    let is_line = |it: &&Stamped| matches!(it.event, Event::Program { what: ProgramEvent::Printed { .. }, .. });
+    let mut lines: Vec<_> = events.clone().rev().filter(is_line).take(LINES_SHOWN).map(describe_event).collect();
     lines.reverse();
+    let mut out = String::new();
     list(&mut out, "the last lines that programs printed", &lines);
-    list(&mut out, "the last events of programs", &latest_notes(&run.history));
+    list(&mut out, "the last events of programs", &latest_notes(events));
     out
 }
 
@@ -98,8 +100,8 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
         }
         // If the failure cannot be blamed on one program, the story above shows no program's calls, so the last events
         // of all programs are listed.
-        if story::failed_program(history).is_none() {
-            list(out, "the last events of programs", &latest_notes(&history[..end]));
+        if story::failed_program(history).or(story::failed_key(history)).is_none() {
+            list(out, "the last events of programs", &latest_notes(history[..end].iter()));
         }
         return;
     }
@@ -140,7 +142,7 @@ fn context(out: &mut String, history: &[Stamped], with_details: bool) {
     if !with_details {
         return;
     }
-    match latest_notes(history) {
+    match latest_notes(history.iter()) {
         notes if notes.is_empty() => list(out, "the last calls that returned", &latest_calls(history)),
         notes => list(out, "the last events of programs", &notes),
     }
@@ -195,8 +197,8 @@ pub fn active_faults(history: &[Stamped]) -> BTreeMap<Text, Nanos> {
     active
 }
 
-fn latest_notes(history: &[Stamped]) -> Vec<String> {
-    let notes = history.iter().rev().filter(|stamped| story::is_of_program(&stamped.event));
+fn latest_notes<'a>(events: impl DoubleEndedIterator<Item = &'a Stamped>) -> Vec<String> {
+    let notes = events.rev().filter(|stamped| story::is_of_program(&stamped.event));
     let mut lines: Vec<_> = notes.take(NOTES_SHOWN).map(describe_event).collect();
     lines.reverse();
     lines

@@ -70,6 +70,7 @@ impl Repro {
 
     pub fn has_programs(&self) -> bool {
         self.settings.get("programs").and_then(Value::as_array).is_some_and(|programs| !programs.is_empty())
+            || self.settings.contains_key("kubernetes")
     }
 
     pub fn with_interleaving(&self, interleaving: u64) -> Repro {

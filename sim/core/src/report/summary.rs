@@ -2,15 +2,16 @@
 //!
 //! A run holds only if it proves something. If a checker had nothing to check, or the scenario's expectations were not
 //! met, it is undecided.
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use detcd_history::{
-    Event, Stamped,
+    Event, ProgramEvent, Stamped,
     failure::{Failed, Failure},
 };
 use detcd_oracle::{
     checkers::Verdict,
     describe::{self, names::Names},
+    programs::{Met, met},
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ use crate::{
     engine::{
         injector::FaultStats,
         repetition::REPETITION,
-        runner::{Fork, Ops, Plan, Run},
+        runner::{Choice, Fork, Ops, Plan, Run},
     },
     monitor::coverage::Coverage,
     programs::PROGRAMS,
@@ -87,6 +88,15 @@ pub struct Summary {
     pub ops: Ops,
     pub coverage: Coverage,
     pub faults: Vec<FaultStats>,
+    /// The faults that the scenario's programs have met.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub met: Vec<Met>,
+    /// Says which faults a search has chosen for this run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search: Option<Choice>,
+    /// The programs' assertions that some run must satisfy, and whether this run has.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub assertions: BTreeMap<String, bool>,
     pub checkers: Vec<CheckerRow>,
     pub simulated_ms: u64,
     pub wall_ms: u64,
@@ -132,6 +142,9 @@ impl Summary {
             ops: run.ops,
             coverage: run.coverage.clone(),
             faults: run.faults.clone(),
+            met: faults_met(&plan.scenario, run),
+            search: plan.choice,
+            assertions: assertions(run),
             checkers: rows,
             simulated_ms: run.simulated.as_millis() as u64,
             wall_ms: wall.as_millis() as u64,
@@ -148,6 +161,12 @@ impl Summary {
     pub fn difference(&self) -> Option<&String> {
         let differs = self.checkers.iter().any(|row| row.name == REPETITION && row.result == RunResult::Undecided);
         self.why.last().filter(|_| differs && self.result == RunResult::Violated)
+    }
+
+    /// Whether the run is undecided only because the programs have not met the faults that a search has chosen.
+    pub fn has_missed_its_place(&self) -> bool {
+        let is_missed = |why: &String| why.starts_with(NO_EFFECT) || why.starts_with(NOT_MET);
+        self.search.is_some() && self.result == RunResult::Undecided && self.why.iter().all(is_missed)
     }
 
     /// Whether the run ended with a report.
@@ -170,6 +189,27 @@ impl Summary {
         let scenario = if is_option { self.scenario.clone() } else { program::quote(&self.scenario) };
         format!("{} {command} {scenario}{seed}{bug}{}", program::name(), self.options)
     }
+}
+
+fn faults_met(scenario: &Scenario, run: &Run) -> Vec<Met> {
+    // A call that comes within two election timeouts still meets a cluster that recovers.
+    let aftermath_ns = 2 * scenario.cluster.election_ms * 1_000_000;
+    let machines = scenario.programs.tested_machines();
+    if machines.is_empty() {
+        Vec::new()
+    } else {
+        met(&run.history, &machines, aftermath_ns, scenario.expect.acknowledged_min > 0)
+    }
+}
+
+fn assertions(run: &Run) -> BTreeMap<String, bool> {
+    let asserted = run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Program { what: ProgramEvent::Asserted { assertion, is_satisfied }, .. } => {
+            Some((assertion.to_string(), *is_satisfied))
+        }
+        _ => None,
+    });
+    asserted.collect()
 }
 
 fn options(plan: &Plan) -> String {
@@ -225,6 +265,14 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
             _ => {}
         }
     }
+    missing.extend(missing_faults(scenario, run));
+    missing.extend(missing_calls(scenario, run));
+    missing
+}
+
+/// The reasons why the run's faults prove nothing.
+fn missing_faults(scenario: &Scenario, run: &Run) -> Vec<String> {
+    let mut missing = Vec::new();
     let expect = &scenario.expect;
     for name in &expect.must_take_effect {
         let mut stats = run.faults.iter().filter(|stats| stats.name == *name);
@@ -244,10 +292,22 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     let counts = |stats: &FaultStats| stats.effective > 0 && (only_trials || !is_trial(stats));
     if !run.faults.iter().any(counts) && !run.faults.iter().all(is_told) {
         let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
-        missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
+        missing.push(format!("{NO_EFFECT}: {}", why.collect::<Vec<_>>().join(", ")));
     }
-    // The numbers of calls are checked after the faults' effects, because a fault without effect also explains why too
-    // few calls happened during faults.
+    let has_faults = run.faults.iter().any(|stats| stats.effective > 0 && !is_trial(stats));
+    if has_faults && !scenario.programs.tested_machines().is_empty() && faults_met(scenario, run).is_empty() {
+        missing.push(format!(
+            "{NOT_MET}, because none made a call while a fault was active or soon after it. Keep the programs at work \
+             for the whole run, or move the faults"
+        ));
+    }
+    missing
+}
+
+/// The calls and events that the scenario expects, and that the run lacks.
+fn missing_calls(scenario: &Scenario, run: &Run) -> Vec<String> {
+    let mut missing = Vec::new();
+    let expect = &scenario.expect;
     let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
         if got < min {
             missing.push(format!(
@@ -281,6 +341,8 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     missing
 }
 
+const NO_EFFECT: &str = "no fault took effect";
+const NOT_MET: &str = "no program met a fault";
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
 const NO_CALLS: &str = "Pass `{endpoints}` to the programs";
@@ -301,6 +363,7 @@ fn to_give_work(checker: &str) -> &'static str {
         "leases" => ". Raise workload.mix.lease, or set it to 0",
         "watch" => ". Raise workload.watchers or workload.ops_per_second, or set workload.watchers = 0",
         "serializable_reads" => ". Raise workload.serializable_percent, or set it to 0",
+        "comparison" => ". Without faults, the programs write no key and do not keep calling",
         "contests" => ". Raise workload.mix.contest, or set it to 0",
         "bounded_latency" | "availability" => ". Raise recovery_phase_ms, so that members are healthy for long enough",
         "expected_outage" => ". Let the faults last longer (duration_ms), or expect another outcome",

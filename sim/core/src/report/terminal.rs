@@ -5,6 +5,7 @@ use detcd_history::Text;
 use detcd_oracle::{
     checkers::{OF_MEMBERS, Verdict},
     describe,
+    programs::Met,
 };
 
 use super::{
@@ -20,6 +21,9 @@ use crate::{
     },
     programs::PROGRAMS,
 };
+
+/// The most faults that the report lists as met.
+const MET_SHOWN: usize = 5;
 
 /// The whole report.
 pub fn print(summary: &Summary, plan: &Plan, run: &Run) -> String {
@@ -45,6 +49,7 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
             faults if faults.is_empty() => writeln!(out, "faults    none")?,
             faults => writeln!(out, "faults    {faults} took effect")?,
         }
+        write_met(out, summary)?;
         let checks: u64 = summary.checkers.iter().map(|row| row.checked).sum();
         let calls = summary.ops.acknowledged;
         writeln!(
@@ -58,6 +63,18 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
         writeln!(out, "repeated  a second run was the same")?;
     }
     writeln!(out, "{} {}", if summary.is_real { "try again" } else { "replay   " }, summary.replay())
+}
+
+/// Says which faults the programs have met.
+fn write_met(out: &mut String, summary: &Summary) -> std::fmt::Result {
+    let met = summary.met.iter().take(MET_SHOWN).map(|Met { fault, calls, failed }| match (calls, failed) {
+        (0, _) => fault.clone(),
+        (_, 0) => format!("{fault} (calls: {calls})"),
+        _ => format!("{fault} (calls: {calls}, failed: {failed})"),
+    });
+    let more = summary.met.len().checked_sub(MET_SHOWN + 1).map(|more| format!("and {} more", more + 1));
+    let met: Vec<_> = met.chain(more).collect();
+    if met.is_empty() { Ok(()) } else { writeln!(out, "met       {}", met.join(", ")) }
 }
 
 fn time(summary: &Summary) -> String {
@@ -91,6 +108,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
         };
         writeln!(out, "fault     {name}{kind}: {planned} planned, {injected} injected, {effective} took effect{on}")?;
     }
+    write_met(out, summary)?;
     let ops = summary.ops;
     let (acknowledged, under_fault) = (ops.acknowledged, ops.under_fault);
     if plan.has_programs() {
@@ -148,7 +166,7 @@ fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run, is_brief
             writeln!(out, "verdict   UNDECIDED: {reason}")?;
             summary.why.iter().flat_map(|why| why.lines()).try_for_each(|line| writeln!(out, "          {line}"))?;
             if !plan.scenario.programs.is_empty() {
-                out.push_str(&evidence::last_of_programs(run));
+                out.push_str(&evidence::last_of_programs(run, &plan.scenario.programs.control_plane_names()));
             }
         }
         RunResult::Violated => {

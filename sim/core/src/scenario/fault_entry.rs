@@ -1,4 +1,6 @@
 //! One entry of a scenario's `faults`: a fault that is injected again and again.
+use std::fmt;
+
 use detcd_history::NodeNumber;
 
 use super::{Cluster, DAY_MS, World};
@@ -9,6 +11,7 @@ use crate::{
         target::{NODES_MAX, Order, TARGETS, Target, numbers},
         trigger::Trigger,
     },
+    programs::calls::WriteTrigger,
 };
 
 #[derive(Debug, Clone)]
@@ -37,9 +40,38 @@ pub enum Timing {
     Every { every_ms: u64, from_ms: u64, until_ms: u64 },
     /// At exactly these times, in milliseconds since the run began.
     At(Vec<u64>),
-    /// The fault is injected when a node reaches the trigger, up to `times` times in a row, between `from_ms` and
-    /// `until_ms`. See [`Start::When`](super::schedule::Start::When) for `by`.
-    When { trigger: Trigger, by: Option<Target>, times: u64, from_ms: u64, until_ms: u64 },
+    /// The fault is injected at the cue, up to `times` times in a row, between `from_ms` and `until_ms`.
+    When { cue: Cue, times: u64, from_ms: u64, until_ms: u64 },
+}
+
+/// The event at which a fault is injected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cue {
+    /// A node reaches the trigger. `by` selects that node. Without `by`, the node that reaches it becomes the fault's
+    /// target.
+    Node { trigger: Trigger, by: Option<Target> },
+    /// A program writes. If the fault targets that program, the machine that writes becomes its target.
+    Write(WriteTrigger),
+}
+
+impl Cue {
+    /// The value of the field `by`, for a fault that targets `on`.
+    pub fn by(&self, on: &str) -> Option<String> {
+        match self {
+            Cue::Node { by, .. } => by.map(|by| by.to_string()),
+            Cue::Write(trigger) => Some(trigger.program.clone()).filter(|program| program != on),
+        }
+    }
+}
+
+/// Formats the value of the field `when`.
+impl fmt::Display for Cue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cue::Node { trigger, .. } => trigger.fmt(f),
+            Cue::Write(trigger) => trigger.fmt(f),
+        }
+    }
 }
 
 const HOUR_MS: i64 = 3_600_000;
@@ -90,7 +122,7 @@ impl FaultEntry {
              - `spare` is a machine without a member. `cluster.spares` sets the number of such machines. Only faults \
              that add a member accept this target, and for them it is the default.\n\
              - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
-             a particular machine.";
+             a particular machine. A fault that hits calls applies to all machines of the program.";
         let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
         let on = fields.choice_or_name("on", target_doc, &TARGETS, target_default, programs);
         let target = on.clone().unwrap_or(target_default);
@@ -113,13 +145,19 @@ impl FaultEntry {
             None if fault.process().is_some() => {
                 fields.wrong("process", "a member is a single process; remove this field, or name a program in `on`");
             }
+            None if fault.properties().targets == Targets::Program => {
+                fields.wrong("on", "this fault hits the calls of a program; expected the name of one");
+            }
+            None if fault.properties().needs_programs && programs.is_empty() => {
+                fields.wrong("kind", "this fault needs programs; the simulator's clients have workload.mix.compact");
+            }
             None => check_cut(fields, &*fault, target, cluster.nodes),
         }
         if keep_quorum && program.is_none() && !leaves_quorum(&*fault, target, cluster.nodes) {
             let expected = format!("this fault always costs a cluster of {} its quorum; expected false", cluster.nodes);
             fields.wrong("keep_quorum", expected);
         }
-        let timing = Timing::read(fields, duration_ms, run_ms);
+        let timing = Timing::read(fields, duration_ms, run_ms, program.as_deref(), programs);
         let name = name.unwrap_or(fault.kind().to_owned());
         if taken.contains(&name) {
             let field = if fields.is_set("name") { "name" } else { "kind" };
@@ -131,7 +169,8 @@ impl FaultEntry {
 }
 
 impl Timing {
-    fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64) -> Timing {
+    /// `on` is the program that the fault targets, and `programs` are the names of all programs and their machines.
+    fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64, on: Option<&str>, programs: &[String]) -> Timing {
         let every_doc = "The fault is injected once in each interval of this length, at a random time that the seed \
                          decides. The interval must be longer than the fault's `duration_ms`.";
         let every_ms = fields.optional_number("every_ms", every_doc, 1..=DAY_MS, None);
@@ -145,16 +184,15 @@ impl Timing {
                       be in ascending order, and far enough apart for each injection to end before the next begins. \
                       The last injection must end within the time set in `run_ms`.";
         let at_ms = fields.numbers("at_ms", at_doc);
-        let when_doc = "The fault is injected at the moment of an event on a member. The format is `[before|after] \
-                        EVENT [COUNT] [after EVENT]`, for example `before fsync 2 after conf_change_appended`.";
-        let when = fields.text("when", when_doc, false);
-        let by_doc = "This is the member on which the event in `when` must happen. Set this field if the fault should \
-                      hit a different member. By default the event must happen on the target itself.";
-        let by = fields.choice("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None);
+        let cue = Cue::read(fields, on, programs);
         let doc = "With `when`, the fault is injected up to this many times. Each injection waits for the event again.";
         let times = fields.number("times", doc, 1..=1_000, 1);
-        if let Some(when) = when {
-            return Timing::read_when(fields, &when, by, times, [from_ms, until_ms], run_ms);
+        if fields.is_set("when") {
+            if let Some(other) = ["every_ms", "at_ms"].into_iter().find(|name| fields.is_set(name)) {
+                fields.wrong(other, "expected either this or when");
+            }
+            check_window(fields, from_ms, until_ms, run_ms);
+            return cue.map_or(Timing::At(Vec::new()), |cue| Timing::When { cue, times, from_ms, until_ms });
         }
         for name in ["by", "times"].into_iter().filter(|name| fields.is_set(name)) {
             fields.wrong(name, "expected together with when");
@@ -184,23 +222,37 @@ impl Timing {
         }
         Timing::Every { every_ms, from_ms, until_ms }
     }
+}
 
-    fn read_when(fields: &Fields, when: &str, by: Option<Target>, times: u64, window: [u64; 2], run_ms: u64) -> Timing {
-        if let Some(other) = ["every_ms", "at_ms"].into_iter().find(|name| fields.is_set(name)) {
-            fields.wrong(other, "expected either this or when");
-        }
-        let [from_ms, until_ms] = window;
-        check_window(fields, from_ms, until_ms, run_ms);
-        if by == Some(Target::Rolling) {
-            fields.wrong("by", "expected one node");
-        }
-        match Trigger::parse(when) {
-            Ok(trigger) => Timing::When { trigger, by, times, from_ms, until_ms },
-            Err(problem) => {
-                fields.wrong("when", problem);
-                Timing::At(Vec::new())
+impl Cue {
+    fn read(fields: &mut Fields, on: Option<&str>, programs: &[String]) -> Option<Cue> {
+        let when_doc = "The fault is injected at the moment of an event on a member, or of a program's write.\n\n\
+                        - An event has the format `[before|after] EVENT [COUNT] [after EVENT]`, for example `before \
+                        fsync 2 after conf_change_appended`.\n\
+                        - A write has the format `before|after write [COUNT] [to KEY]`, for example `after write 2 to \
+                        jobs/`. Only the writes to keys that begin with `KEY` count. `before` is the moment before the \
+                        request leaves the machine, and `after` is the moment before the program reads the answer.";
+        let when = fields.text("when", when_doc, false);
+        let by_doc = "This is the member on which the event in `when` must happen, or the program that must write. Set \
+                      this field if the fault should hit something else. By default it is the target itself.";
+        let by =
+            fields.choice_or_name("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None, programs);
+        let when = when?;
+        let writer = by.as_ref().err().map(String::as_str).or(on.filter(|_| by == Ok(None)));
+        let cue = match (WriteTrigger::parse(&when, writer.unwrap_or_default()), &by) {
+            (Some(trigger), _) => {
+                if writer.is_none() {
+                    fields.wrong("by", "expected the program that writes, either here or in `on`");
+                }
+                trigger.map(Cue::Write)
             }
-        }
+            (None, Ok(Some(Target::Rolling)) | Err(_)) => {
+                fields.wrong("by", "expected one node");
+                return None;
+            }
+            (None, Ok(by)) => Trigger::parse(&when).map(|trigger| Cue::Node { trigger, by: *by }),
+        };
+        cue.inspect_err(|problem| fields.wrong("when", problem)).ok()
     }
 }
 

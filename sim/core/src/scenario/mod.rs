@@ -19,6 +19,7 @@ mod limits;
 mod network;
 mod programs;
 pub mod schedule;
+mod search;
 mod swarm;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -36,10 +37,11 @@ use toml::de::DeTable;
 use self::file::{read_text, too_large};
 pub use self::{
     expect::{Bounds, Expect},
-    fault_entry::{FaultEntry, Timing},
+    fault_entry::{Cue, FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
     programs::ProgramList,
+    search::Search,
     world::World,
 };
 use crate::{
@@ -71,7 +73,6 @@ pub struct Scenario {
     pub workload: WorkloadOptions,
     /// If set, clients make these calls instead of random ones.
     pub calls: Option<Vec<PlannedCall>>,
-    /// The programs that run in place of the clients.
     pub programs: ProgramList,
     pub faults: Vec<FaultEntry>,
     pub expect: Expect,
@@ -210,8 +211,8 @@ const NETWORK_DOC: &str = "This table describes the network while no fault is ac
     links between members. The defaults for TCP are those of Linux and of the detcd server.";
 const DISK_DOC: &str = "This table sets the speed of the disks while no fault is active.";
 const CLOCK_DOC: &str = "This table describes the clocks while no fault is active.";
-const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, which make random calls. A scenario \
-    with `programs` has no such clients, and cannot have this table.";
+const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, which make random calls. In a \
+    scenario with programs, they run only if it has this table, and their answers are not checked.";
 const EXPECT_DOC: &str = "A run in which nothing happened proves nothing, so this table says what must happen. A run \
                           with too few calls, faults or events is undecided, and its report says what to change.";
 const BOUNDS_DOC: &str = "This table limits how slow the cluster is allowed to be, and a run that exceeds a bound \
@@ -219,8 +220,11 @@ const BOUNDS_DOC: &str = "This table limits how slow the cluster is allowed to b
     have this table.";
 
 /// The fields that a swarm generates at random.
-const DRAWN: [&str; 13] = [
+const DRAWN: [&str; 16] = [
     "programs",
+    "kubernetes",
+    "search",
+    "compare",
     "checks",
     "run_ms",
     "recovery_phase_ms",
@@ -237,6 +241,8 @@ const DRAWN: [&str; 13] = [
 
 /// The maximum number of TOML syntax errors that are reported. In a file of another format, every line may be an error.
 const SYNTAX_ERRORS_MAX: usize = 5;
+/// There are addresses for this many of the simulator's clients in a scenario with programs.
+const CLIENTS_BESIDE_PROGRAMS_MAX: u64 = 32;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
 /// A correct cluster recovers within this many election timeouts.
@@ -300,6 +306,11 @@ impl Scenario {
 
     /// Parses a scenario. `file` is the name of the file in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
+        Scenario::parse_beside(file, text, &[])
+    }
+
+    /// Like [`Scenario::parse`], but faults may also name these programs, which a test has started.
+    pub fn parse_beside(file: &str, text: &str, started: &[String]) -> Result<Scenario, ScenarioError> {
         let failed =
             |source: Source| ScenarioError::Mistakes { file: file.to_owned(), mistakes: source.into_mistakes() };
         if text.len() > FILE_BYTES_MAX {
@@ -317,7 +328,7 @@ impl Scenario {
             return Err(failed(source));
         }
         let mut fields = Fields::root(&source, document.get_ref());
-        let scenario = Scenario { text: text.to_owned(), ..Scenario::read(&mut fields) };
+        let scenario = Scenario { text: text.to_owned(), ..Scenario::read(&mut fields, started) };
         fields.finish();
         if source.is_clean() { Ok(scenario) } else { Err(failed(source)) }
     }
@@ -326,14 +337,14 @@ impl Scenario {
     pub fn schema() -> serde_json::Value {
         let (source, empty) = (Source::new(""), DeTable::new());
         let mut fields = Fields::root(&source, &empty).describing();
-        Scenario::read(&mut fields);
+        Scenario::read(&mut fields, &[]);
         let mut schema = fields.finish();
         schema["$schema"] = "http://json-schema.org/draft-07/schema#".into();
         schema["title"] = "A scenario of the simulator".into();
         schema
     }
 
-    fn read(fields: &mut Fields) -> Scenario {
+    fn read(fields: &mut Fields, started: &[String]) -> Scenario {
         let claim = fields.text("claim", CLAIM_DOC, true);
         // The claim's line breaks are removed, because reports and lists show it on one line.
         let claim = claim.map(|claim| claim.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -341,9 +352,11 @@ impl Scenario {
         let found = fields.table("found", FOUND_DOC, |fields| Found::read(fields, has_found));
         let swarm = fields.flag("swarm", SWARM_DOC, false);
         let world = World::read(fields);
-        let run_ms = fields.number("run_ms", RUN_DOC, 1_000..=DAY_MS, 60_000);
+        // An operator that has restarted waits 15 s for the lease of its leader election before it works again.
+        let [run_ms, recovery_ms] = if fields.is_set("kubernetes") { [30_000, 30_000] } else { [60_000, 15_000] };
+        let run_ms = fields.number("run_ms", RUN_DOC, 1_000..=DAY_MS, run_ms);
         let recovery_phase_ms =
-            fields.number("recovery_phase_ms", RECOVERY_DOC, RECOVERY_PHASE_MS_MIN..=DAY_MS, 15_000);
+            fields.number("recovery_phase_ms", RECOVERY_DOC, RECOVERY_PHASE_MS_MIN..=DAY_MS, recovery_ms);
         let recovers = fields.choice("recovers", RECOVERS_DOC, &RECOVERS, Recovers::All);
         let cluster = fields.table("cluster", CLUSTER_DOC, Cluster::read);
         if recovers == Recovers::Quorum && cluster.nodes < 3 {
@@ -361,9 +374,15 @@ impl Scenario {
         let workload = fields.table("workload", WORKLOAD_DOC, WorkloadOptions::read);
         let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
         let programs = ProgramList::read(fields, run_ms);
-        let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &programs.names());
+        let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &[&programs.names(), started].concat());
         let random = if programs.is_empty() { run_ms * workload.ops_per_second / 1_000 } else { 0 };
-        let operations = calls.as_ref().map_or(random, |calls| calls.len().max(1) as u64);
+        let planned = calls.as_ref().filter(|_| programs.is_empty());
+        let operations = planned.map_or(random, |calls| calls.len().max(1) as u64);
+        let callers = calls.iter().flatten().map(|call| call.client + 1).max().unwrap_or(workload.clients);
+        if !programs.is_empty() && programs.has_clients && callers > CLIENTS_BESIDE_PROGRAMS_MAX {
+            let field = if calls.is_some() { "calls" } else { "workload" };
+            fields.wrong(field, format!("expected at most {CLIENTS_BESIDE_PROGRAMS_MAX} clients beside programs"));
+        }
         let expect = fields.table("expect", EXPECT_DOC, |fields| Expect::read(fields, &faults, operations, run_ms));
         let bounds = fields.table("bounds", BOUNDS_DOC, |fields| Bounds::read(fields, recovery_phase_ms));
         for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {

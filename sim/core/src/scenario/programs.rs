@@ -1,36 +1,76 @@
 //! The programs of a scenario, and the further rules for a scenario that has programs.
 use std::path::{Path, PathBuf};
 
+use detcd_kubernetes::KUBECONFIG;
+use detcd_oracle::programs::{KeyCheck, Machines};
+
+use super::search::{Compare, Search};
 use crate::{
     fields::Fields,
     monitor::target::TARGETS,
-    programs::{PROGRAMS_MAX, Pattern, ProgramOptions},
+    programs::{KubernetesOptions, MANAGER, PROGRAMS_MAX, Pattern, ProgramOptions},
 };
 
-/// The scenario fields that configure the simulator's own clients. Those clients do not run in a scenario with
-/// programs.
-const OF_CLIENTS: [&str; 3] = ["workload", "calls", "bounds"];
 /// The names that programs may not have, because reports use them for other things.
-const SUBJECTS: [&str; 7] = ["run", "fault", "operator", "network", "check", "test", "localhost"];
+const SUBJECTS: [&str; 6] = ["run", "fault", "network", "check", "test", "localhost"];
 
 #[derive(Debug, Clone, Default)]
 pub struct ProgramList {
+    /// The user's programs.
     pub all: Vec<ProgramOptions>,
+    pub kubernetes: Option<KubernetesOptions>,
     pub patterns: Vec<Pattern>,
+    pub key_checks: Vec<KeyCheck>,
+    pub search: Option<Search>,
+    pub compare: Option<Compare>,
+    /// Whether the simulator's own clients run beside the programs.
+    pub has_clients: bool,
     /// The folder against which relative paths are resolved, if the scenario sets one.
     folder: Option<PathBuf>,
     /// The folder of the scenario's file. `None` if it has no file.
-    pub(super) own_folder: Option<PathBuf>,
+    pub(crate) own_folder: Option<PathBuf>,
 }
 
 impl ProgramList {
     pub(super) fn read(fields: &mut Fields, run_ms: u64) -> ProgramList {
-        let mut names: Vec<String> = Vec::new();
+        let doc = "With this table, which can be empty, a Kubernetes control plane runs on the cluster. Your programs \
+                   find it through the variable `KUBECONFIG`. Its parts are the programs `apiserver` and \
+                   `controller-manager`, which faults and checks can name. The defaults of `run_ms` and \
+                   `recovery_phase_ms` become 30 seconds each.";
+        let kubernetes = fields.table("kubernetes", doc, |fields| KubernetesOptions::read(fields, run_ms));
+        let kubernetes = Some(kubernetes).filter(|_| fields.is_set("kubernetes"));
+        let mut list = ProgramList { kubernetes, ..ProgramList::default() };
+        list.all = list.read_programs(fields, run_ms);
+        if list.machines().len() as u64 > PROGRAMS_MAX {
+            fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
+        }
+        if !list.is_empty() && fields.is_set("bounds") {
+            fields.wrong("bounds", "these bounds are not checked in a scenario with programs; remove them");
+        }
+        list.has_clients = fields.is_set("workload") || fields.is_set("calls");
+        (list.patterns, list.key_checks) = Pattern::read_all(fields, &list.names());
+        let own: Vec<_> = list.all.iter().map(|program| program.name.clone()).collect();
+        let manager = Vec::from_iter(list.kubernetes.iter().filter(|it| it.has_manager).map(|_| MANAGER.to_owned()));
+        list.search =
+            Search::read(fields, &[&own[..], &manager].concat(), if own.is_empty() { &manager } else { &own });
+        list.compare = Compare::read(fields);
+        if list.is_empty() && fields.is_set("compare") {
+            fields.wrong("compare", "there is no program to compare; add `[[programs]]`");
+        }
+        let folder_doc = "The relative paths in `programs` and `kubernetes` start at this folder, which is itself \
+            relative to the working directory. By default they start at the folder of the scenario file. A repro file \
+            sets this field, because the file is not saved next to its scenario.";
+        list.folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
+        list
+    }
+
+    fn read_programs(&self, fields: &mut Fields, run_ms: u64) -> Vec<ProgramOptions> {
+        let mut names = self.names();
         let doc = "Each entry runs an unchanged binary of yours on simulated machines beside the cluster. The program \
-                   reaches the members at `n1:2379`, `n2:2379` and so on. Programs take the place of the simulator's \
-                   own clients.";
-        let all = fields.tables("programs", doc, 1, |fields| {
-            let program = ProgramOptions::read(fields);
+                   reaches the members at `n1:2379`, `n2:2379` and so on. The simulator's own clients then run only \
+                   if the scenario has `workload` or `calls`.";
+        fields.tables("programs", doc, 1, |fields| {
+            let mut program = ProgramOptions::read(fields, self.kubernetes.is_some());
             let is_reserved = TARGETS.iter().map(|(name, _)| name).chain(&SUBJECTS).any(|name| *name == program.name);
             if is_reserved {
                 fields.wrong("name", "this name is reserved for a target of faults or for reports; choose another one");
@@ -41,30 +81,45 @@ impl ProgramList {
             if program.start_ms.max as u64 >= run_ms {
                 fields.wrong("start_ms", format!("expected less than run_ms = {run_ms}"));
             }
+            if self.kubernetes.is_some() {
+                program.texts = detcd_kubernetes::client_files();
+                program.env.entry("KUBECONFIG".into()).or_insert(KUBECONFIG.into());
+            }
             names.extend(program.names());
             Some(program)
-        });
-        if all.iter().map(|program| program.count).sum::<u64>() > PROGRAMS_MAX {
-            fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
-        }
-        for name in OF_CLIENTS.into_iter().filter(|name| !all.is_empty() && fields.is_set(name)) {
-            fields.wrong(name, "programs replace the simulator's own clients, which this field is for; remove it");
-        }
-        let patterns = Pattern::read_all(fields, &names);
-        let folder_doc = "The relative paths in `programs.command` and `programs.files` start at this folder, which is \
-            itself relative to the working directory. By default they start at the folder of the scenario file. A \
-            repro file sets this field, because the file is not saved next to its scenario.";
-        let folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
-        ProgramList { all, patterns, folder, own_folder: None }
+        })
     }
 
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.is_empty() && self.kubernetes.is_none()
+    }
+
+    /// The user's programs, and the parts of the control plane.
+    fn with_control_plane(&self) -> impl Iterator<Item = ProgramOptions> {
+        self.all.iter().cloned().chain(self.kubernetes.iter().flat_map(KubernetesOptions::programs))
     }
 
     /// The names of the programs and of their machines.
     pub fn names(&self) -> Vec<String> {
-        self.all.iter().flat_map(ProgramOptions::names).collect()
+        self.with_control_plane().flat_map(|program| program.names()).collect()
+    }
+
+    /// The names of the control plane's programs and of their machines.
+    pub fn control_plane_names(&self) -> Vec<String> {
+        self.with_control_plane().filter(|it| it.is_infrastructure).flat_map(|it| it.names()).collect()
+    }
+
+    /// Maps the name of each machine to the name of its program.
+    pub fn machines(&self) -> Machines {
+        let machines = |it: ProgramOptions| (1..=it.count).map(move |number| (it.instance(number), it.name.clone()));
+        self.with_control_plane().flat_map(machines).collect()
+    }
+
+    /// The machines of the programs whose work is judged: the user's programs, and the controller manager.
+    pub fn tested_machines(&self) -> Machines {
+        let mut machines = self.machines();
+        machines.retain(|_, name| name == MANAGER || self.all.iter().any(|program| program.name == *name));
+        machines
     }
 
     pub fn folder(&self) -> &Path {
@@ -84,7 +139,10 @@ impl ProgramList {
             let found = program.program(self.folder()).and(files);
             found.map_err(|why| format!("{} does not start: {why}{advice}", program.name))?;
         }
-        let Some(first) = self.all.first() else { return Ok(()) };
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.launches(self.folder()).map_err(|why| format!("Kubernetes does not start: {why}{advice}"))?;
+        }
+        let Some(first) = self.with_control_plane().next() else { return Ok(()) };
         detcd_guest::check_host().map_err(|error| format!("{} {error}", first.name))
     }
 }

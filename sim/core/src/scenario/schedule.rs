@@ -15,11 +15,8 @@ use detcd_world::seed::Seed;
 use crate::{
     faults::{self, Fault},
     fields::Span,
-    monitor::{
-        target::{Order, Target},
-        trigger::Trigger,
-    },
-    scenario::{FaultEntry, Recovers, Scenario, Timing},
+    monitor::target::{Order, Target},
+    scenario::{Cue, FaultEntry, Recovers, Scenario, Timing},
 };
 
 #[derive(Debug, Clone)]
@@ -63,15 +60,13 @@ pub struct PlannedId {
 }
 
 /// The time or the event at which a fault starts. Times are measured from the beginning of the run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
     At(Duration),
-    /// The fault starts when a node reaches the trigger within the time window, but only after the previous fault of
-    /// the same scenario entry has ended. `by` selects the node that must reach the trigger. Without `by`, the node
-    /// that reaches it becomes the fault's target.
+    /// The fault starts at the cue within the time window, but only after the previous fault of the same scenario entry
+    /// has ended.
     When {
-        trigger: Trigger,
-        by: Option<Target>,
+        cue: Cue,
         from: Duration,
         until: Duration,
     },
@@ -146,9 +141,9 @@ fn plan(entry: &FaultEntry, nodes: usize, seed: Seed) -> Vec<PlannedFault> {
         let lasts_ms = entry.duration_ms.draw(seed.child("duration", 0));
         let starts = Span { min: interval.min, max: interval.max.max(interval.min + lasts_ms) - lasts_ms };
         let start = match entry.timing {
-            Timing::When { trigger, by, from_ms, until_ms, .. } => {
+            Timing::When { ref cue, from_ms, until_ms, .. } => {
                 let [from, until] = [from_ms, until_ms].map(Duration::from_millis);
-                Start::When { trigger, by, from, until }
+                Start::When { cue: cue.clone(), from, until }
             }
             _ => Start::At(Duration::from_millis(starts.draw(seed.child("start", 0)) as u64)),
         };
@@ -214,11 +209,11 @@ fn intervals(timing: &Timing) -> Vec<Span> {
 /// matters, as in `any#17`.
 impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.start {
+        match &self.start {
             Start::At(at) => write!(f, "{:.3}s", at.as_secs_f64())?,
-            Start::When { trigger, by, from, until } => {
-                write!(f, "{:.3}s to {:.3}s, when {trigger}", from.as_secs_f64(), until.as_secs_f64())?;
-                by.map_or(Ok(()), |by| write!(f, " by {by}"))?;
+            Start::When { cue, from, until } => {
+                write!(f, "{:.3}s to {:.3}s, when {cue}", from.as_secs_f64(), until.as_secs_f64())?;
+                cue.by(&self.on()).map_or(Ok(()), |by| write!(f, " by {by}"))?;
                 f.write_str(",")?;
             }
         }
@@ -245,17 +240,19 @@ impl PlannedFault {
     /// Formats the fault as an entry of a scenario's `faults`. With the same seed, that entry reproduces the fault,
     /// including all its random choices.
     pub(crate) fn to_toml(&self) -> String {
-        let id = self.id.to_string();
-        // A TOML literal string has no escapes, so it cannot be used for an id with a single quote or a control
+        // A TOML literal string has no escapes, so it cannot be used for a text with a single quote or a control
         // character.
-        let is_literal = !id.contains(|char: char| char == '\'' || char.is_control());
-        let name = if is_literal { format!("'{id}'") } else { toml::Value::from(id).to_string() };
+        let quoted = |text: String| match text.contains(|char: char| char == '\'' || char.is_control()) {
+            true => toml::Value::from(text).to_string(),
+            false => format!("'{text}'"),
+        };
+        let name = quoted(self.id.to_string());
         let mut text = format!("{{ name = {name}, kind = '{}', on = '{}'", self.fault.kind(), self.on());
-        match self.start {
+        match &self.start {
             Start::At(at) => text += &format!(", at_ms = [{}]", at.as_millis()),
-            Start::When { trigger, by, from, until } => {
-                text += &format!(", when = '{trigger}'");
-                text.extend(by.map(|by| format!(", by = '{by}'")));
+            Start::When { cue, from, until } => {
+                text += &format!(", when = {}", quoted(cue.to_string()));
+                text.extend(cue.by(&self.on()).map(|by| format!(", by = '{by}'")));
                 text += &format!(", from_ms = {}, until_ms = {}", from.as_millis(), until.as_millis());
             }
         }

@@ -26,7 +26,7 @@ pub use self::{
     channel::Channel,
     client::Client,
     known::{Known, SharedKnown},
-    operator::Operator,
+    operator::{COMPACTION_KEY, Operator},
     options::{CLIENTS_MAX, Mix, WorkloadOptions},
     planned_call::PlannedCall,
     requests::draw_request,

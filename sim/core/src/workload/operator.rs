@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use detcd_history::{
     Answer, Auth, Body, CHANGE_TRACE, Event, NodeNumber, OpId, OperatorError, OperatorRequest, Outcome, Peer, ROOT,
     Request, Text,
@@ -33,6 +34,9 @@ use crate::monitor::recorder::Recorder;
 /// The number of election timeouts for which the operator waits for an answer. With the default election timeout of one
 /// second, this matches `etcdctl`.
 const TIMEOUT_ELECTIONS: u32 = 5;
+
+/// The key that [`Operator::compact`] writes.
+pub const COMPACTION_KEY: &str = "detcd/compact";
 
 type ClusterClient = pb::cluster_client::ClusterClient<Channel>;
 type MaintenanceClient = pb::maintenance_client::MaintenanceClient<Channel>;
@@ -93,6 +97,24 @@ impl Operator {
             client.unary(tonic::Request::new(request), path, ProstCodec::<_, Comparison>::default()).await
         };
         executor::timeout(within, self.as_root(node, begin)).await.is_some_and(|answer| answer.is_ok())
+    }
+
+    /// Puts and deletes a key `writes` times, and then compacts the store at its current revision. Returns whether the
+    /// store is certainly compacted.
+    pub async fn compact(&self, node: NodeNumber, writes: u64) -> bool {
+        let key = Bytes::from(COMPACTION_KEY);
+        let compact = || async {
+            let mut kv = pb::kv_client::KvClient::with_origin(self.connect(node).await?, Channel::origin(node));
+            for _ in 0..writes {
+                kv.put(pb::PutRequest { key: key.clone(), ..Default::default() }).await?;
+                kv.delete_range(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() }).await?;
+            }
+            let header =
+                kv.range(pb::RangeRequest { key: key.clone(), ..Default::default() }).await?.into_inner().header;
+            kv.compact(pb::CompactionRequest { revision: header.unwrap_or_default().revision, physical: false }).await
+        };
+        // The store answers `OutOfRange` if it is already compacted at that revision.
+        self.within(self.as_root(node, compact)).await.err().is_none_or(|status| status.code() == Code::OutOfRange)
     }
 
     async fn send(&self, change: u64, node: NodeNumber, what: OperatorRequest) -> Result<Vec<Peer>, Status> {

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use detcd_history::{
-    CHANGE_TRACE, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperatorRequest, Outcome, Phase,
-    ProgramEvent, Queue, Text, Watched, WatcherId,
+    CHANGE_TRACE, Change, ChangeKind, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperatorRequest,
+    Outcome, Phase, ProgramEvent, Queue, Text, Watched, WatcherId,
     node::{MemberId, Members, NodeEvent, Role, TraceId},
 };
 
@@ -110,6 +110,21 @@ pub fn event(event: &Event) -> (Subject, String) {
         }
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
         Event::Program { program, what } => (Subject::Program(program.clone()), program_event(what)),
+        Event::Changed { node, change } => changed(*node, change),
+    }
+}
+
+fn changed(node: NodeNumber, Change { revision, key, kind, difference, writer, .. }: &Change) -> (Subject, String) {
+    let verb = match kind {
+        ChangeKind::Created => "creates",
+        ChangeKind::Updated => "updates",
+        ChangeKind::Deleted => "deletes",
+    };
+    let colon = if difference.is_empty() { "" } else { ": " };
+    let text = printable(&format!("{verb} {key} at revision {revision}{colon}{difference}"), PRINTED_CHARS_MAX);
+    match writer {
+        Some((machine, _)) => (Subject::Program(machine.clone()), text),
+        None => (Subject::Node(node), format!("applies a write that {text}")),
     }
 }
 
@@ -149,8 +164,8 @@ fn program_event(event: &ProgramEvent) -> String {
         ProgramEvent::Started => "starts".into(),
         ProgramEvent::Ended { how } => how.to_string(),
         ProgramEvent::Printed { line } => format!("prints: {}", printable(line, PRINTED_CHARS_MAX)),
-        ProgramEvent::Call { number, node, request } => {
-            format!("call {number} to {node}: {}", printable(request, PRINTED_CHARS_MAX))
+        ProgramEvent::Call { number, peer, request, .. } => {
+            format!("call {number} to {peer}: {}", printable(request, PRINTED_CHARS_MAX))
         }
         ProgramEvent::Answer { number, answer } => {
             format!("call {number} is told: {}", printable(answer, PRINTED_CHARS_MAX))
@@ -158,12 +173,24 @@ fn program_event(event: &ProgramEvent) -> String {
         ProgramEvent::CallFailed { number, why } => format!("call {number} {}", printable(why, PRINTED_CHARS_MAX)),
         ProgramEvent::NotConnected { peer, why } => format!("cannot connect to {peer}: {why}"),
         ProgramEvent::Disconnected { peer, why } => format!("loses its connection to {peer}, which {why}"),
+        ProgramEvent::Watching { key } => format!("watches {}", watched_key(key)),
+        ProgramEvent::WatchBehind { key } => format!("falls behind in its watch of {}", watched_key(key)),
+        ProgramEvent::WatchEnded { key, .. } => format!("no longer watches {}", watched_key(key)),
+        ProgramEvent::LeaseExpired { lease } => format!("loses its lease {lease:x}, which has expired"),
+        ProgramEvent::Asserted { assertion, is_satisfied } => {
+            let verb = if *is_satisfied { "satisfies" } else { "declares" };
+            format!("{verb} the assertion {}", printable(assertion, PRINTED_CHARS_MAX))
+        }
         ProgramEvent::Entered { check } => format!("enters {check}"),
         ProgramEvent::Left { check } => format!("leaves {check}"),
         ProgramEvent::Wrote { check, token } => format!("writes to {check} with token {token}"),
         ProgramEvent::Applied { check, what } => format!("applies {check} {what}"),
-        ProgramEvent::Failed { why } => format!("fails the run: {why}"),
+        ProgramEvent::Failed { why, .. } => format!("fails the run: {why}"),
     }
+}
+
+fn watched_key(key: &str) -> String {
+    if key.is_empty() { "all keys".into() } else { printable(key, PRINTED_CHARS_MAX) }
 }
 
 /// Returns the first line of a text. The full text can be long, such as a whole HTTP page.

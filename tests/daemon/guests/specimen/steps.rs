@@ -1,8 +1,11 @@
 //! The steps that the command-line arguments can ask for.
+mod etcd;
 mod network;
 
 use std::{
-    env, fs, io, mem,
+    env, fs,
+    io::{self, Write},
+    mem,
     net::TcpStream,
     process, ptr, thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -15,6 +18,11 @@ pub fn take_all() -> io::Result<()> {
         let (verb, rest) = step.split_once(' ').unwrap_or((&step, ""));
         match verb {
             "print" => println!("{rest}"),
+            "print-in-thread" => thread::scope(|scope| drop(scope.spawn(|| println!("{rest}")))),
+            "print-without-newline" => eprint!("{rest}"),
+            "assert" => assert(rest)?,
+            "etcd" => etcd::take(rest),
+            "idle" => thread::sleep(Duration::MAX),
             "sleep" => thread::sleep(Duration::from_millis(rest.parse().unwrap())),
             "clock" => println!("wall {}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()),
             "count" => count("starts")?,
@@ -54,6 +62,15 @@ pub fn take_all() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Takes `TYPE HIT CONDITION`, and reports an assertion as the SDK of Antithesis for Go does.
+fn assert(arguments: &str) -> io::Result<()> {
+    let [kind, hit, condition] = arguments.split(' ').collect::<Vec<_>>()[..] else { panic!("{arguments:?}") };
+    let mut file = fs::File::options().write(true).open(env::var("ANTITHESIS_SDK_LOCAL_OUTPUT").unwrap())?;
+    file.set_len(0)?;
+    let fields = format!(r#""assert_type":"{kind}","hit":{hit},"condition":{condition},"must_hit":true"#);
+    writeln!(file, r#"{{"antithesis_assert":{{"message":"it is {kind} so",{fields}}}}}"#)
 }
 
 /// Counts in a file how often the program has started.

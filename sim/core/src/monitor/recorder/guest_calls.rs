@@ -115,7 +115,8 @@ impl GuestCalls {
         Some(format!(
             "the simulator refused {name}({arguments}), which may have caused this failure: {failure}\n\
              These calls failed only because the simulator lacks something, the latest first:{calls}\n\
-             Turn off the part of the program that makes them, or test it with `serve`"
+             If the program does well without them, list their names in its harmless_refusals. Otherwise turn off the \
+             part of the program that makes them, or test it with `serve`"
         ))
     }
 }

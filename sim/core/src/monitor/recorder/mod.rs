@@ -267,6 +267,7 @@ impl Record {
             | Event::ProgressAsked { .. }
             | Event::LeaseAnswer { .. }
             | Event::Queued { .. }
+            | Event::Changed { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),

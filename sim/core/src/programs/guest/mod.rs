@@ -17,6 +17,7 @@ use std::{
 
 use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
 use detcd_history::{ProgramEvent, Text};
+use detcd_kubernetes::Balancer;
 use detcd_world::{
     clock::SimClock,
     executor::{self, Process, SimTime},
@@ -27,11 +28,12 @@ use parking_lot::Mutex;
 
 pub use self::processes::GuestProcess;
 use super::{
-    capture::Calls,
+    calls::Calls,
+    checks::output::{Line, Reader, is_panic},
     host::{Host, Hosts},
     log::Log,
     options::{OnExit, ProgramOptions},
-    output::{Reader, is_panic},
+    store::StoreLog,
 };
 use crate::monitor::watchdog;
 
@@ -56,6 +58,9 @@ pub struct Setup {
     pub net: SimNet,
     pub log: Log,
     pub reader: Arc<Reader>,
+    pub calls: Calls,
+    pub store: StoreLog,
+    pub balancer: Balancer,
 }
 
 /// The command and the disk with which a guest starts, or the reason why it cannot start.
@@ -63,7 +68,6 @@ type Launch = Result<(Command, Disk), String>;
 
 struct Shared {
     setup: Setup,
-    calls: Calls,
     /// Owns the tasks that outlive a process.
     machine: Process,
     state: Mutex<State>,
@@ -104,9 +108,8 @@ impl Guest {
     /// Creates a machine that is switched on, but whose process does not run yet.
     pub(super) fn new(setup: Setup, launch: Launch) -> Guest {
         setup.net.kill(setup.address.into());
-        let calls = Calls::new(setup.log.clone(), &setup.name);
         let state = Mutex::new(State { launch: Some(launch), ..State::default() });
-        Guest(Arc::new(Shared { setup, calls, machine: Process::empty(), state }))
+        Guest(Arc::new(Shared { setup, machine: Process::empty(), state }))
     }
 
     pub fn name(&self) -> &str {
@@ -134,6 +137,17 @@ impl Guest {
         self.0.state.lock().running.is_some()
     }
 
+    /// Returns the number of the process that runs, counted from 1.
+    pub(super) fn start_count(&self) -> Option<u64> {
+        let state = self.0.state.lock();
+        state.running.as_ref().map(|_| state.starts)
+    }
+
+    /// Whether the program has ended by itself, and stays down.
+    pub(super) fn is_done(&self) -> bool {
+        self.0.state.lock().is_done
+    }
+
     /// Whether the guest's process is running and not paused.
     pub fn works(&self) -> bool {
         self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
@@ -142,7 +156,7 @@ impl Guest {
     /// Returns how many of the guest's exits count as evidence that the program works. An exit with an error that the
     /// scenario tolerates does not count, because the program might do nothing but fail.
     pub(super) fn checked_exits(&self) -> u64 {
-        self.0.state.lock().checked_exits
+        if self.0.setup.options.is_infrastructure { 0 } else { self.0.state.lock().checked_exits }
     }
 
     /// Keeps any process from starting until [`Guest::release`] is called.
@@ -198,7 +212,7 @@ impl Guest {
     }
 
     async fn run(self, command: Command, disk: Disk, control: Control, start: u64) {
-        let Setup { name, number, address, hosts, clock, seed, net, log, .. } = &self.0.setup;
+        let Setup { name, number, address, hosts, clock, seed, net, log, calls, balancer, options, .. } = &self.0.setup;
         let guest = self.clone();
         let host = Host {
             name: name.clone(),
@@ -207,9 +221,12 @@ impl Guest {
             clock: clock.clone(),
             net: net.sockets((*address).into()),
             hosts: hosts.clone(),
-            calls: self.0.calls.clone(),
+            calls: calls.clone(),
+            balancer: balancer.clone(),
+            start,
+            options: options.clone(),
             recorder: log.recorder().clone(),
-            print: Box::new(move |output, line| guest.printed(output, line)),
+            print: Box::new(move |output, thread, line| guest.printed(output, Some(thread), line)),
         };
         host.net.accept_datagrams();
         let ending = {
@@ -221,11 +238,17 @@ impl Guest {
         self.ended(ending);
     }
 
-    fn printed(&self, output: Output, line: &str) {
+    /// Handles a line of the guest. See [`Line::thread`].
+    fn printed(&self, output: Output, thread: Option<u64>, line: &str) {
         let Setup { name, options, log, reader, .. } = &self.0.setup;
+        let is_infrastructure = options.is_infrastructure;
+        let read = Line { program: &options.name, machine: name, is_infrastructure, output, thread, text: line };
+        if output == Output::Assertions {
+            return reader.read(read);
+        }
         tracing::info!(target: "programs", "{name} {line}");
         log.record(name, ProgramEvent::Printed { line: line.into() });
-        reader.read(&options.name, name, line);
+        reader.read(read);
         let mut state = self.0.state.lock();
         let Some(running) = &mut state.running else { return };
         if !running.has_panicked && !options.may_panic && output == Output::Stderr && is_panic(line) {
@@ -241,6 +264,12 @@ impl Guest {
             running.lines.push(line.to_owned());
             running.lines.drain(..running.lines.len().saturating_sub(LINES_SHOWN));
         }
+    }
+
+    /// Handles the lines that the guest has not ended with a newline, because it will print no more.
+    fn print_unfinished_lines(&self) {
+        let lines = self.0.state.lock().running.as_ref().map(|running| running.control.take_unfinished_lines());
+        lines.into_iter().flatten().for_each(|(output, line)| self.printed(output, None, &line));
     }
 
     fn report_panic(&self, running: &Running) {
@@ -285,7 +314,9 @@ impl Guest {
     }
 
     fn end_process(&self, how: &str) -> Option<Running> {
-        let Setup { name, log, reader, .. } = &self.0.setup;
+        let Setup { name, log, reader, store, .. } = &self.0.setup;
+        self.print_unfinished_lines();
+        store.process_ended(name);
         let running = self.0.state.lock().running.take()?;
         running.process.kill();
         log.record(name, ProgramEvent::Ended { how: how.into() });
@@ -338,6 +369,7 @@ impl Guest {
 
     /// Called when the run is over. Fails the run if the program should have ended by now.
     pub(super) fn expect_done(&self) {
+        self.print_unfinished_lines();
         let state = self.0.state.lock();
         state.running.iter().for_each(|running| self.report_panic(running));
         if self.0.setup.options.on_exit == OnExit::Done && !state.is_done {

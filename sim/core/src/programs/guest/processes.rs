@@ -3,7 +3,7 @@ use detcd_guest::ProcessInfo;
 use regex_lite::Regex;
 
 use super::{Guest, Running};
-use crate::programs::capture::shorten;
+use crate::programs::calls::shorten;
 
 /// A handle to one process. It does nothing once that process has ended.
 pub struct GuestProcess {

@@ -17,6 +17,7 @@ struct Program {
     tokens: BTreeMap<Text, i64>,
     /// Requests without an answer, by the number of their call.
     calls: BTreeMap<u64, String>,
+    watches: Vec<Text>,
     last_line: Option<String>,
 }
 
@@ -33,8 +34,8 @@ impl Programs {
                 program.calls.clear();
             }
             ProgramEvent::Printed { line } => program.last_line = Some(format!("at {at}: {}", line.escape_debug())),
-            ProgramEvent::Call { number, node, request } => {
-                program.calls.insert(*number, format!("{number} to {node} since {at}: {request}"));
+            ProgramEvent::Call { number, peer, request, .. } => {
+                program.calls.insert(*number, format!("{number} to {peer} since {at}: {request}"));
             }
             ProgramEvent::Answer { number, .. } | ProgramEvent::CallFailed { number, .. } => {
                 drop(program.calls.remove(number))
@@ -42,7 +43,16 @@ impl Programs {
             ProgramEvent::Entered { check } => drop(program.inside.insert(check.clone())),
             ProgramEvent::Left { check } => drop(program.inside.remove(check)),
             ProgramEvent::Wrote { check, token } => drop(program.tokens.insert(check.clone(), *token)),
+            ProgramEvent::Watching { key } => program.watches.push(key.clone()),
+            ProgramEvent::WatchEnded { key, .. } => {
+                if let Some(at) = program.watches.iter().position(|other| other == key) {
+                    program.watches.remove(at);
+                }
+            }
             ProgramEvent::NotConnected { .. }
+            | ProgramEvent::WatchBehind { .. }
+            | ProgramEvent::LeaseExpired { .. }
+            | ProgramEvent::Asserted { .. }
             | ProgramEvent::Disconnected { .. }
             | ProgramEvent::Applied { .. }
             | ProgramEvent::Failed { .. } => {}
@@ -60,6 +70,7 @@ impl fmt::Display for Programs {
                 .iter()
                 .try_for_each(|(check, token)| writeln!(f, "  wrote     to {check} with token {token}"))?;
             program.calls.values().try_for_each(|call| writeln!(f, "  open call {call}"))?;
+            program.watches.iter().try_for_each(|key| writeln!(f, "  watches   {key}"))?;
             program.last_line.iter().try_for_each(|line| writeln!(f, "  printed   {line}"))?;
         }
         Ok(())

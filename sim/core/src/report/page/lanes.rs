@@ -88,7 +88,13 @@ impl Lane {
             ProgramEvent::Wrote { check, token } => {
                 self.holds.push(Hold { check: check.clone(), token: Some(*token), begin: at, end: 0 });
             }
-            ProgramEvent::Applied { .. } | ProgramEvent::Failed { .. } => {}
+            ProgramEvent::Watching { .. }
+            | ProgramEvent::WatchBehind { .. }
+            | ProgramEvent::WatchEnded { .. }
+            | ProgramEvent::LeaseExpired { .. }
+            | ProgramEvent::Asserted { .. }
+            | ProgramEvent::Applied { .. }
+            | ProgramEvent::Failed { .. } => {}
         }
     }
 

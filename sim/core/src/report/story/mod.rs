@@ -5,8 +5,9 @@
 //! - If it is about calls that contradict each other, or about a lease: these calls, and the events of the last
 //!   leaders.
 //!
-//! `programs.rs` tells what led to the failure of a user's program. `touched.rs` adds the faults that struck meanwhile,
-//! and the leases that were granted and revoked.
+//! `programs.rs` tells what led to the failure of a user's program, with the help of `keys.rs`. `touched.rs` adds the
+//! faults that struck meanwhile, and the leases that were granted and revoked.
+mod keys;
 mod programs;
 mod touched;
 
@@ -22,7 +23,7 @@ use detcd_oracle::{
     describe::{self, Subject},
 };
 
-pub use self::programs::{failed_program, is_of_program, of_programs};
+pub use self::programs::{failed_key, failed_program, is_of_program, of_programs};
 
 /// Returns the events that led to the violation, in chronological order. The result is empty if the violation names
 /// nothing to trace, such as a log entry, a vote or a call.

@@ -1,8 +1,7 @@
-//! Selects the events that led to the failure of a program: which program held what, which faults struck, and what the
-//! failed program printed and did last.
+//! Selects the events that led to the failure of a program: which program held what, which faults struck, whose lease
+//! expired and whose watch was behind, and what the programs to blame printed and did last.
 use std::collections::{BTreeMap, BTreeSet};
 
-use detcd_core::event::NodeEvent;
 use detcd_history::{Event, ProgramEvent, Stamped, Text};
 
 use crate::programs::MARK;
@@ -13,6 +12,10 @@ const TURNS_SHOWN: usize = 10;
 const OWN_SHOWN: usize = 5;
 /// The number of printed lines that are shown for each program that the failure names.
 const PRINTED_SHOWN: usize = 3;
+/// The number of calls and answers that are shown of the other programs that the failure names.
+const CALLS_SHOWN: usize = 6;
+/// The number of the failed program's broken connections that are shown.
+const BREAKS_SHOWN: usize = 2;
 
 /// The story of the programs' failure. Empty if no program has done anything.
 pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
@@ -24,13 +27,48 @@ pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     let is_own =
         |stamped: &&Stamped| matches!(&stamped.event, Event::Program { program, .. } if Some(program) == failed);
     let turns = before.iter().rev().filter(|stamped| is_turning_point(&stamped.event)).take(TURNS_SHOWN);
-    let own = before.iter().rev().filter(is_own).take(OWN_SHOWN);
-    let mut numbers: BTreeSet<_> =
-        turns.chain(own).chain(applied_twice(before)).map(|stamped| stamped.sequence).collect();
-    numbers.extend(last_lines(history, before).map(|stamped| stamped.sequence));
+    // Connections can break by the dozen, and would crowd out the turning points.
+    let is_break = |it: &&Stamped| matches!(it.event, Event::Program { what: ProgramEvent::Disconnected { .. }, .. });
+    let turns = turns.chain(before.iter().rev().filter(is_own).filter(is_break).take(BREAKS_SHOWN));
+    let shown: Vec<_> = match failed_key(history) {
+        Some(key) => turns.chain(super::keys::of_key(before, key, failed)).collect(),
+        None => {
+            let own = before.iter().rev().filter(is_own).take(OWN_SHOWN);
+            let others = named_programs(history, before).into_iter().filter(|program| Some(*program) != failed);
+            let calls = others.flat_map(|program| calls_before_turn(before, program));
+            turns.chain(own).chain(calls).chain(applied_twice(before)).chain(last_lines(history, before)).collect()
+        }
+    };
+    let mut numbers: BTreeSet<_> = shown.iter().map(|stamped| stamped.sequence).collect();
     let begin = numbers.first().copied().unwrap_or_default();
     numbers.extend(super::touched::faults(before, begin, None));
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
+}
+
+/// Returns the programs that the text of the failure names.
+fn named_programs<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> BTreeSet<&'a Text> {
+    let why = match history.get(before.len()).map(|stamped| &stamped.event) {
+        Some(Event::Program { what: ProgramEvent::Failed { why, .. }, .. }) => &**why,
+        _ => "",
+    };
+    let words = format!(" {} ", why.replace(',', " "));
+    let programs = before.iter().filter_map(|stamped| match &stamped.event {
+        Event::Program { program, what: ProgramEvent::Started } => Some(program),
+        _ => None,
+    });
+    programs.filter(|program| words.contains(&format!(" {program} "))).collect()
+}
+
+/// Returns the calls with which a program has come to believe that it may enter or write, or else its last calls.
+fn calls_before_turn<'a>(before: &'a [Stamped], program: &'a Text) -> impl Iterator<Item = &'a Stamped> {
+    use ProgramEvent::*;
+    let own = before.iter().rev().filter_map(move |stamped| match &stamped.event {
+        Event::Program { program: other, what } if other == program => Some((stamped, what)),
+        _ => None,
+    });
+    let turn = own.clone().position(|(_, what)| matches!(what, Entered { .. } | Wrote { .. })).unwrap_or(0);
+    let calls = own.skip(turn).filter(|(_, what)| matches!(what, Call { .. } | Answer { .. } | CallFailed { .. }));
+    calls.map(|(stamped, _)| stamped).take(CALLS_SHOWN)
 }
 
 /// If the last event is a program's `Applied` event, returns all events in which a program has applied the same thing.
@@ -48,12 +86,8 @@ fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
 /// For each program that the failure names, returns the last lines that it has printed since it last passed a check.
 /// Lines with an `@detcd` mark are left out, because they have events of their own.
 fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterator<Item = &'a Stamped> {
-    let why = match history.get(before.len()).map(|stamped| &stamped.event) {
-        Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,
-        _ => "",
-    };
-    let words = format!(" {} ", why.replace(',', " "));
-    let shown = move |program: &str| if words.contains(&format!(" {program} ")) { PRINTED_SHOWN } else { 0 };
+    let named = named_programs(history, before);
+    let shown = move |program: &Text| if named.contains(program) { PRINTED_SHOWN } else { 0 };
     let mut left = BTreeMap::new();
     // The last event is skipped, because it is the one that fails the check.
     before.iter().rev().skip(1).filter(move |stamped| match &stamped.event {
@@ -88,6 +122,13 @@ pub fn failed_program(history: &[Stamped]) -> Option<&Text> {
     history[..at].iter().any(has_started).then_some(failed)
 }
 
+/// Returns the name of the key that the failure is about, if it is about one.
+pub fn failed_key(history: &[Stamped]) -> Option<&Text> {
+    let (at, _) = failure(history)?;
+    let Event::Program { what: ProgramEvent::Failed { key, .. }, .. } = &history[at].event else { return None };
+    key.as_ref()
+}
+
 pub fn is_of_program(event: &Event) -> bool {
     matches!(event, Event::Program { .. } | Event::Note { .. })
 }
@@ -96,9 +137,12 @@ fn is_turning_point(event: &Event) -> bool {
     use ProgramEvent::*;
     match event {
         Event::Program { what, .. } => {
-            matches!(what, Ended { .. } | Disconnected { .. } | Entered { .. } | Left { .. } | Wrote { .. })
+            matches!(
+                what,
+                Ended { .. } | Entered { .. } | Left { .. } | Wrote { .. } | LeaseExpired { .. } | WatchBehind { .. }
+            )
         }
-        Event::Note { .. } | Event::Fault { .. } | Event::Node { event: NodeEvent::LeaseExpired { .. }, .. } => true,
+        Event::Note { .. } | Event::Fault { .. } => true,
         _ => false,
     }
 }

@@ -1,50 +1,53 @@
-//! Standard output and standard error, as lines.
-use std::{cell::RefCell, rc::Rc};
+//! Standard output, standard error and the file of assertions, as lines.
+use std::{cell::Cell, rc::Rc};
 
 use super::Object;
 use crate::{
-    Machine, Output,
+    Control, Machine, Output,
     linux::{
         abi::Answer,
         wait::{Events, WRITABLE, WaitQueue},
     },
 };
 
-/// The longest line that is printed in one piece.
+/// A line that has reached this length is printed, although it has no newline yet.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Collects a guest's output and prints it line by line. The guest sees a pipe that is never full.
 pub struct Lines {
     machine: Rc<dyn Machine>,
+    /// Holds the unfinished line, so that the simulator can still read it after it has killed the guest.
+    control: Control,
     output: Output,
-    line: RefCell<Vec<u8>>,
+    /// The thread that writes, or that has written last. See [`Machine::print`].
+    pub thread: Cell<u64>,
     queue: WaitQueue,
 }
 
 impl Lines {
-    pub fn new(machine: Rc<dyn Machine>, output: Output) -> Lines {
-        Lines { machine, output, line: RefCell::default(), queue: WaitQueue::default() }
+    pub fn new(machine: Rc<dyn Machine>, control: Control, output: Output) -> Lines {
+        Lines { machine, control, output, thread: Cell::new(0), queue: WaitQueue::default() }
     }
 
     /// Prints a last line that has no newline.
     pub fn flush(&self) {
-        if !self.line.borrow().is_empty() {
+        if self.control.extend_line(self.output, b"") > 0 {
             self.print();
         }
     }
 
     fn print(&self) {
-        self.machine.print(self.output, String::from_utf8_lossy(&self.line.take()).trim_end_matches('\r'));
+        let line = self.control.take_line(self.output);
+        self.machine.print(self.output, self.thread.get(), String::from_utf8_lossy(&line).trim_end_matches('\r'));
     }
 }
 
 impl Object for Lines {
     fn write(&self, bytes: &[u8]) -> Answer<usize> {
-        for byte in bytes {
-            if *byte != b'\n' {
-                self.line.borrow_mut().push(*byte);
-            }
-            if *byte == b'\n' || self.line.borrow().len() == LINE_BYTES_MAX {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| line.chunks(LINE_BYTES_MAX)) {
+            let finished = piece.strip_suffix(b"\n");
+            let len = self.control.extend_line(self.output, finished.unwrap_or(piece));
+            if finished.is_some() || len >= LINE_BYTES_MAX {
                 self.print();
             }
         }

@@ -15,7 +15,7 @@ use super::{
     inode::{Device, Directory, Inode, Kind, Source, Status},
 };
 use crate::{
-    HOME, Installation, Machine, User,
+    ASSERTIONS, HOME, Installation, Machine, Output, User,
     linux::{abi::Answer, clock::TimeFormat},
 };
 
@@ -24,7 +24,7 @@ const GUEST_ID: u32 = 1000;
 const NOBODY_ID: u32 = 65_534;
 /// The directories that begin empty, and that all users may write.
 const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
-const DEVICES: [(&str, Device); 7] = [
+const DEVICES: [(&str, Device); 8] = [
     ("/dev/null", Device::Null),
     ("/dev/zero", Device::Zero),
     ("/dev/full", Device::Full),
@@ -32,6 +32,7 @@ const DEVICES: [(&str, Device); 7] = [
     ("/dev/urandom", Device::Random),
     ("/dev/tty", Device::Terminal),
     ("/dev/ptmx", Device::Unknown),
+    (ASSERTIONS, Device::Output(Output::Assertions)),
 ];
 const LINKS: [(&str, &str); 4] = [
     ("/dev/fd", "/proc/self/fd"),
@@ -83,6 +84,10 @@ impl Disk {
             });
             copied.map_err(|error| io::Error::new(error.kind(), format!("cannot copy {}: {error}", file.display())))?;
         }
+        for (path, text) in &installation.texts {
+            let written = disk.write_text(path, text);
+            written.map_err(|_| io::Error::other(format!("cannot create {}", path.display())))?;
+        }
         Ok(disk)
     }
 
@@ -101,11 +106,13 @@ impl Disk {
             ),
             ("/etc/group", system_accounts("/etc/group") + &format!("guest:x:{GUEST_ID}:\n")),
         ];
-        for (path, text) in files {
-            let contents = Contents::empty(self, path.as_bytes())?;
-            contents.write(0, text.as_bytes())?;
-            self.install(path.as_ref(), Kind::Regular(contents), libc::S_IFREG | 0o644);
-        }
+        files.into_iter().try_for_each(|(path, text)| self.write_text(path.as_ref(), &text))
+    }
+
+    fn write_text(&self, path: &Path, text: &str) -> Answer<()> {
+        let contents = Contents::empty(self, path.as_os_str().as_bytes())?;
+        contents.write(0, text.as_bytes())?;
+        self.install(path, Kind::Regular(contents), libc::S_IFREG | 0o644);
         Ok(())
     }
 

@@ -48,13 +48,13 @@ use super::{
     net::{NAME_SERVER, Network},
     tracee::{Vdso, check_host, prepare_host},
 };
-use crate::{Command, Control, Error, Exit, HOME, Machine, Output};
+use crate::{ASSERTIONS, Command, Control, Error, Exit, HOME, Machine, Output};
 
 /// The parent of the first process and of all orphans. It is no real process, and reaps its children at once.
 pub const INIT: Pid = 1;
 
 /// The environment variables that every guest has, unless its command says otherwise.
-const VARIABLES: [(&str, &str); 8] = [
+const VARIABLES: [(&str, &str); 10] = [
     ("PATH", "/usr/local/bin:/usr/bin:/bin"),
     ("HOME", HOME),
     ("TMPDIR", "/machine/.temporary"),
@@ -65,6 +65,8 @@ const VARIABLES: [(&str, &str); 8] = [
     ("PYTHONUNBUFFERED", "1"),
     // Otherwise OpenSSL and its forks would get random numbers from the instructions `rdrand` and `rdseed`.
     ("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000"),
+    ("ANTITHESIS_SDK_LOCAL_OUTPUT", ASSERTIONS),
+    ("ANTITHESIS_OUTPUT_DIR", "/dev/antithesis"),
 ];
 
 pub struct Kernel {
@@ -100,8 +102,7 @@ pub struct Kernel {
     mapped_paths: BTreeMap<String, String>,
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,
-    /// Standard output and standard error.
-    pub outputs: [Rc<Lines>; 2],
+    pub outputs: [Rc<Lines>; Output::ALL.len()],
 }
 
 pub struct Segment {
@@ -127,7 +128,7 @@ impl Kernel {
         let first = 1_000 + (random.next_u32() % 30_000) as Pid;
         let mut kernel = Kernel {
             network: Network::new(machine.clone(), random.next_u32()),
-            outputs: [Output::Stdout, Output::Stderr].map(|output| Rc::new(Lines::new(machine.clone(), output))),
+            outputs: Output::ALL.map(|output| Rc::new(Lines::new(machine.clone(), control.clone(), output))),
             machine,
             control,
             disk,
@@ -204,6 +205,14 @@ impl Kernel {
     pub fn thread_mut(&mut self) -> &mut Thread {
         let tid = self.tid;
         self.process_mut().threads.get_mut(&tid).expect("the current thread lives")
+    }
+
+    /// Identifies the current thread or, in a Go program, the current goroutine. Go keeps the address of the goroutine
+    /// in the register R14 (`cmd/compile/abi-internal.md` in Go's source).
+    pub fn thread_or_goroutine(&self) -> u64 {
+        let goroutine = if self.process().image.tracee.is_go() { self.thread().registers.r14 } else { 0 };
+        let task = if goroutine == 0 { self.tid } else { self.pid };
+        (task as u64) << 48 ^ goroutine
     }
 
     /// Returns whether the current thread still exists.

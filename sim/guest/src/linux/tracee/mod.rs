@@ -54,6 +54,10 @@ impl Tracee {
         Tid(self.pid)
     }
 
+    pub fn is_go(&self) -> bool {
+        self.preemption.is_some()
+    }
+
     /// Lets a thread run from these registers until it stops again, and updates them.
     pub fn run(&self, thread: Tid, registers: &mut Registers) -> Result<Stop, Error> {
         thread.set_registers(registers);

@@ -1,10 +1,13 @@
 //! Changes the size of files, and syncs them. See `truncate(2)`, `fallocate(2)`, `fsync(2)`, `sync(2)`,
 //! `sync_file_range(2)`, `posix_fadvise(2)` and `readahead(2)`.
 use super::transfer::position_in;
-use crate::linux::{
-    abi::{Address, Answer, Errno, Fd, Flags, ensure},
-    fs::{Kind, WRITE},
-    kernel::Kernel,
+use crate::{
+    Output,
+    linux::{
+        abi::{Address, Answer, Errno, Fd, Flags, ensure},
+        fs::{Device, Kind, WRITE},
+        kernel::Kernel,
+    },
 };
 
 /// The duration of a sync. It has no other effect, because no fault destroys the files of a guest.
@@ -21,6 +24,10 @@ pub fn truncate(kernel: &mut Kernel, path: Address, size: i64) -> Answer<()> {
 pub fn ftruncate(kernel: &mut Kernel, fd: Fd, size: i64) -> Answer<()> {
     let file = kernel.file(fd)?;
     ensure(size >= 0 && file.is_writable(), libc::EINVAL)?;
+    // The SDK of Antithesis for Go writes nothing to a file that it cannot truncate.
+    if matches!(file.inode.kind, Kind::Device(Device::Output(Output::Assertions))) {
+        return Ok(());
+    }
     kernel.truncate(&file.inode, &file.path, size as u64)
 }
 

@@ -3,7 +3,7 @@ use std::cell::Cell;
 
 use crate::linux::{
     abi::{Address, Answer, Errno, Flags, Refused, ensure},
-    files::{File, PipeEnd, Stored},
+    files::{File, Lines, PipeEnd, Stored},
     fs::{Device, Generated, Generator, Kind},
     kernel::{Kernel, OnSignal, SignalFd},
     net::{Name, Packet, Sender, Socket},
@@ -215,7 +215,10 @@ pub fn write_once(kernel: &mut Kernel, to: &Destination<'_>, packet: Packet) -> 
     let written = match &socket {
         Some(socket) => socket.send(Packet { sender: sender(kernel), ..packet }, to.name.clone()),
         None if file.get::<Stored>().is_some() => write_stored(kernel, file, to.position, &packet.bytes),
-        None => file.object.write(&packet.bytes),
+        None => {
+            file.get::<Lines>().inspect(|lines| lines.thread.set(kernel.thread_or_goroutine()));
+            file.object.write(&packet.bytes)
+        }
     };
     let is_silent = |socket: &Socket| socket.kind != libc::SOCK_STREAM || kernel.call().progress > 0;
     if written == Err(Errno(libc::EPIPE))

@@ -1,5 +1,13 @@
 //! The checks that programs feed, through the methods of `detcd-test` or through printed lines. A failed check ends the
 //! run at once.
+//!
+//! `patterns.rs` reads a scenario's checks. `output.rs` feeds printed lines to them, and `assertions.rs` reads the
+//! assertions of Antithesis's SDK. `comparison.rs` compares a run with the runs without faults.
+pub(super) mod assertions;
+pub(super) mod comparison;
+pub(super) mod output;
+pub(super) mod patterns;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use detcd_history::{ProgramEvent, Text};
@@ -13,7 +21,7 @@ use super::log::Log;
 pub enum Kind {
     /// There is at most one holder at a time.
     Exclusive,
-    /// No write has an older token than an earlier write.
+    /// No write has an older token than an earlier write, and no two writers have the same token.
     Fenced,
     /// Nothing is applied twice.
     Applied,
@@ -52,6 +60,8 @@ struct State {
     is_claimed: bool,
     /// The programs that are inside the exclusive section, keyed by the number that each got when it entered.
     inside: BTreeMap<usize, Occurrence>,
+    /// For each program that has entered by printing a mark, the thread or the holder that it has entered as.
+    holders: BTreeMap<Text, String>,
     /// The newest fencing token, and which program wrote with it.
     newest: Option<(i64, Occurrence)>,
     applied: BTreeMap<String, Occurrence>,
@@ -168,8 +178,21 @@ impl Check {
         }
     }
 
+    /// Enters the exclusive section as one of the program's holders, such as a thread. Fails the run if another holder
+    /// is inside, even if it belongs to the same program.
+    pub fn enter_as(&self, program: &str, holder: &str) {
+        let other = self.state.lock().holders.insert(program.into(), holder.into());
+        if other.is_some_and(|other| other != holder) {
+            self.log.record(program, ProgramEvent::Entered { check: self.name.clone() });
+            let why = format!("{}: {program} enters while another of its threads or holders is inside", self.name);
+            self.log.fail(program, why);
+        }
+        self.enter_once(program);
+    }
+
     /// Makes the program leave the section, if it is inside.
     pub fn leave_as(&self, program: &str) {
+        self.state.lock().holders.remove(program);
         if let Some(entry) = self.entry_of(program) {
             self.leave(entry);
         }
@@ -199,13 +222,22 @@ impl Check {
         self.state.lock().newest.as_ref().map(|(token, _)| *token)
     }
 
-    /// Accepts the token unless a newer one has been seen. The error holds that newer token and its program.
+    /// Accepts the token unless a newer one has been seen. The error holds that newer token and its program. Fails the
+    /// run if another program has the same token, because such a token cannot keep the two apart.
     fn take(&self, program: &str, token: i64) -> Result<(), (i64, Text)> {
         let mut state = self.state.lock();
         state.runs += 1;
         match &state.newest {
             Some((newest, other)) if *newest > token => return Err((*newest, other.program.clone())),
-            Some((newest, _)) if *newest == token => return Ok(()),
+            Some((newest, other)) if *newest == token => {
+                if *other.program != *program {
+                    self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });
+                    let why =
+                        format!("{}: {program} writes with token {token}, which {} has too", self.name, other.program);
+                    self.log.fail(program, why);
+                }
+                return Ok(());
+            }
             _ => state.newest = Some((token, self.occurrence(program))),
         }
         self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });

@@ -1,22 +1,24 @@
 //! Feeds the lines that guests print to the checks.
 //!
 //! A line means something if it has a *mark*, `@detcd VERB ...`, or if it matches a pattern of the scenario.
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
+use detcd_guest::Output;
 use detcd_oracle::checkers::Verdict;
 use detcd_world::executor::SimTime;
 use parking_lot::Mutex;
 
 use super::{
-    checks::{Checks, Kind},
-    log::Log,
+    Checks, Kind,
+    assertions::Assertions,
     patterns::{Meaning, Pattern},
 };
+use crate::programs::log::Log;
 
 /// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
 pub const MARK: &str = "@detcd ";
-const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, note TEXT. Each \
-    placeholder is one word, except WHY and TEXT";
+const MARKS: &str = "enter NAME [HOLDER], leave NAME [HOLDER], write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, \
+    note TEXT. Each placeholder is one word, except WHY and TEXT";
 
 pub struct Reader {
     /// The scenario's patterns. The flag is set once a line has matched the pattern.
@@ -25,8 +27,22 @@ pub struct Reader {
     compared: Mutex<u64>,
     /// The last printed line whose timing matters to a check: `(instance that printed it, meaning, time)`.
     last: Mutex<Option<(String, Meaning, Duration)>>,
+    assertions: Assertions,
     checks: Checks,
     log: Log,
+}
+
+/// A line that a guest has printed.
+#[derive(Clone, Copy)]
+pub struct Line<'a> {
+    pub program: &'a str,
+    pub machine: &'a str,
+    /// Whether the program is a part of the control plane. Its lines count only for checks that name it.
+    pub is_infrastructure: bool,
+    pub output: Output,
+    /// The thread that has printed the line. `None` if the guest has ended before it has finished the line.
+    pub thread: Option<u64>,
+    pub text: &'a str,
 }
 
 impl Reader {
@@ -35,28 +51,49 @@ impl Reader {
             checks.find(kind, name);
         }
         let patterns = Mutex::new(patterns.into_iter().map(|pattern| (pattern, false)).collect());
-        Reader { patterns, compared: Mutex::new(0), last: Mutex::default(), checks, log }
+        Reader {
+            patterns,
+            compared: Mutex::new(0),
+            last: Mutex::default(),
+            assertions: Assertions::new(log.clone()),
+            checks,
+            log,
+        }
     }
 
-    /// Handles a line that was printed by `instance`, one of the instances of `program`.
-    pub fn read(&self, program: &str, instance: &str, line: &str) {
+    pub fn read(&self, Line { program, machine: instance, is_infrastructure, output, thread, text }: Line) {
+        if output == Output::Assertions {
+            return self.assertions.read(instance, text, thread.is_some());
+        }
+        let line = &*without_colours(text);
+        // An unfinished line may be cut off in a name or a token, and nothing tells when it was true.
+        let counts = |meaning: &Meaning| thread.is_some() || matches!(meaning, Meaning::Fail | Meaning::Note);
         if let Some(mark) = find_mark(line) {
             match parse_mark(mark) {
-                Some((meaning, value)) => self.feed(instance, &meaning, value, line),
-                None => self
+                Some((Meaning::Enter(name), "")) if let Some(thread) = thread => {
+                    self.feed(instance, &Meaning::EnterAs(name), &thread.to_string(), line)
+                }
+                Some((Meaning::Enter(name), holder)) if thread.is_some() => {
+                    self.feed(instance, &Meaning::EnterAs(name), holder, line)
+                }
+                Some((meaning, value)) if counts(&meaning) => self.feed(instance, &meaning, value, line),
+                _ if thread.is_none() => {}
+                _ => self
                     .log
                     .give_up(format!("{instance} prints {line:?}; expected one of these after {MARK:?}: {MARKS}")),
             }
         }
         for (pattern, has_matched) in &mut *self.patterns.lock() {
-            if pattern.program.as_ref().is_some_and(|only| only != program && only != instance) {
+            if pattern.program.as_ref().map_or(is_infrastructure, |only| only != program && only != instance) {
                 continue;
             }
             *self.compared.lock() += u64::from(matches!(pattern.meaning, Meaning::Fail | Meaning::Expected));
             if let Some(groups) = pattern.regex.captures(line) {
                 *has_matched = true;
                 let group = groups.get(1).filter(|_| check_of(&pattern.meaning).is_some());
-                self.feed(instance, &pattern.meaning, group.map_or(line, |group| group.as_str()), line);
+                if counts(&pattern.meaning) {
+                    self.feed(instance, &pattern.meaning, group.map_or(line, |group| group.as_str()), line);
+                }
             }
         }
     }
@@ -65,7 +102,7 @@ impl Reader {
     /// the same simulated instant: an enter and a leave, or two writes. The order of buffered lines relative to other
     /// programs' lines means nothing.
     fn is_buffered(&self, program: &str, meaning: &Meaning) -> bool {
-        if !matches!(meaning, Meaning::Enter(_) | Meaning::Leave(_) | Meaning::Write(_)) {
+        if !matches!(meaning, Meaning::Enter(_) | Meaning::EnterAs(_) | Meaning::Leave(_) | Meaning::Write(_)) {
             return false;
         }
         let now = SimTime::current().now();
@@ -73,7 +110,8 @@ impl Reader {
             return false;
         };
         let is_same_check = match (&before, meaning) {
-            (Meaning::Enter(one), Meaning::Leave(two)) | (Meaning::Write(one), Meaning::Write(two)) => one == two,
+            (Meaning::Enter(one) | Meaning::EnterAs(one), Meaning::Leave(two))
+            | (Meaning::Write(one), Meaning::Write(two)) => one == two,
             _ => false,
         };
         is_same_check && other == program && at == now
@@ -88,6 +126,7 @@ impl Reader {
         }
         match meaning {
             Meaning::Enter(name) => self.checks.find(Kind::Exclusive, name).enter_once(program),
+            Meaning::EnterAs(name) => self.checks.find(Kind::Exclusive, name).enter_as(program, value),
             Meaning::Leave(name) => self.checks.find(Kind::Exclusive, name).leave_as(program),
             Meaning::Write(name) => {
                 // A writer's name may follow the token, as when a storage service logs a client's write.
@@ -134,26 +173,34 @@ impl Reader {
         }
     }
 
-    /// The report row for the checks `never` and `printed`, if there are any.
-    pub fn verdict(&self) -> Option<(&'static str, Verdict)> {
+    /// The report rows for the checks `never` and `printed`, and for assertions, if there are any.
+    pub fn verdicts(&self) -> impl Iterator<Item = (&'static str, Verdict)> {
         let has_any =
             self.patterns.lock().iter().any(|(it, _)| matches!(it.meaning, Meaning::Fail | Meaning::Expected));
         let verdict = match *self.compared.lock() {
             0 => Verdict::Undecided { why: "the check `never` has seen no line, because none was printed".into() },
             checked => Verdict::Holds { checked, undecided: 0 },
         };
-        has_any.then_some(("lines", verdict))
+        has_any.then_some(("lines", verdict)).into_iter().chain(self.assertions.verdict())
     }
 }
 
 /// The check that a line with this meaning feeds.
 fn check_of(meaning: &Meaning) -> Option<(Kind, &str)> {
     match meaning {
-        Meaning::Enter(name) => Some((Kind::Exclusive, name)),
+        Meaning::Enter(name) | Meaning::EnterAs(name) => Some((Kind::Exclusive, name)),
         Meaning::Write(name) => Some((Kind::Fenced, name)),
         Meaning::Apply(name) => Some((Kind::Applied, name)),
         Meaning::Leave(_) | Meaning::Fail | Meaning::Note | Meaning::Expected => None,
     }
+}
+
+/// Removes the escape codes with which a logger colours its lines (the control sequences of ECMA-48).
+fn without_colours(line: &str) -> Cow<'_, str> {
+    let Some((before, rest)) = line.split_once("\x1b[") else { return line.into() };
+    let after_codes =
+        rest.split("\x1b[").map(|it| it.split_once(|char| ('@'..='~').contains(&char)).unwrap_or_default().1);
+    [before].into_iter().chain(after_codes).collect::<String>().into()
 }
 
 /// Returns the text after [`MARK`]. If a logger has put the mark in quotes, as in JSON, the text ends at the closing
@@ -170,8 +217,9 @@ fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
     let (verb, rest) = first_word(mark);
     let (name, value) = first_word(rest);
     Some(match (verb, rest.split_whitespace().count()) {
-        ("enter", 1) => (Meaning::Enter(name.into()), value),
-        ("leave", 1) => (Meaning::Leave(name.into()), value),
+        ("enter" | "leave", _) if value.contains('=') => return None,
+        ("enter", 1 | 2) => (Meaning::Enter(name.into()), value),
+        ("leave", 1 | 2) => (Meaning::Leave(name.into()), value),
         ("write", 2 | 3) => (Meaning::Write(name.into()), value),
         ("apply", 2) => (Meaning::Apply(name.into()), value),
         ("fail", _) => (Meaning::Fail, rest),
@@ -204,10 +252,15 @@ mod tests {
         assert_eq!(parse_mark("apply orders no.1"), Some((Meaning::Apply("orders".into()), "no.1")));
         assert_eq!(parse_mark("fail the sum is 3"), Some((Meaning::Fail, "the sum is 3")));
         for wrong in
-            ["", "enter", "enter a b", "write report", "apply orders", "apply orders 1 time=12:00", "entered job"]
+            ["", "enter", "enter a b c", "write report", "apply orders", "apply orders 1 time=12:00", "entered job"]
         {
             assert_eq!(parse_mark(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn colours_are_no_part_of_a_line() {
+        assert_eq!(without_colours("\x1b[1;32mINFO\x1b[0m @detcd enter x\x1b[0m"), "INFO @detcd enter x");
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! The `checks` of a scenario: patterns that make the lines of a program's own log feed a check.
+//! The `checks` of a scenario: patterns that make the lines of a program's own log feed a check, and checks of keys.
 use detcd_history::Text;
+use detcd_oracle::programs::KeyCheck;
 use regex_lite::Regex;
 
 use crate::fields::Fields;
@@ -16,6 +17,8 @@ pub struct Pattern {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Meaning {
     Enter(Text),
+    /// One of the program's threads or holders enters. Only a mark has this meaning.
+    EnterAs(Text),
     Leave(Text),
     /// A fenced write. The first capture group is the token.
     Write(Text),
@@ -27,7 +30,7 @@ pub enum Meaning {
     Expected,
 }
 
-const KINDS: [(&str, &str); 6] = [
+const KINDS: [(&str, &str); 8] = [
     (
         "exclusive",
         "The run fails if two programs hold the same lock or role at once. A paused program still counts as a holder, \
@@ -36,8 +39,8 @@ const KINDS: [(&str, &str); 6] = [
     ),
     (
         "fenced",
-        "The run fails if a write has an older fencing token than an earlier write. The equivalent mark is `@detcd \
-         write NAME TOKEN [WRITER]`.",
+        "The run fails if a write has an older fencing token than an earlier write, or if two writers have the same \
+         token. The equivalent mark is `@detcd write NAME TOKEN [WRITER]`.",
     ),
     ("applied", "The run fails if the same thing is applied twice. The equivalent mark is `@detcd apply NAME WHAT`."),
     ("never", "The run fails if a program prints a matching line. The equivalent mark is `@detcd fail WHY`."),
@@ -47,19 +50,33 @@ const KINDS: [(&str, &str); 6] = [
         "A matching line is copied into the report of a failure, and never fails the run. The equivalent mark is \
          `@detcd note TEXT`.",
     ),
+    (
+        "always",
+        "The run fails if the keys break this rule after any revision of the store. The store starts empty, so \
+         `count_min` applies only once it has been reached, and at the end of the run.",
+    ),
+    ("finally", "The run fails if the keys break this rule at the end of the run."),
 ];
 
 impl Pattern {
     /// Reads the scenario's `checks`. `programs` are the names of the scenario's programs and of their instances.
-    pub fn read_all(fields: &mut Fields, programs: &[String]) -> Vec<Pattern> {
-        let doc = "Each entry uses regular expressions to check the lines that programs print on standard output or \
-                   standard error. That way you can check a program by its own log, without changing it. \
-                   Alternatively, a program can print marks that start with `@detcd`, which need no entry here.";
-        fields.tables("checks", doc, KINDS.len(), |fields| Pattern::read(fields, programs)).concat()
+    pub fn read_all(fields: &mut Fields, programs: &[String]) -> (Vec<Pattern>, Vec<KeyCheck>) {
+        let doc = "Each entry checks the keys of the store, or the lines that programs print on standard output or \
+                   standard error. That way you can check a program without changing it. Alternatively, a program \
+                   can print marks that start with `@detcd`, which need no entry here.";
+        let mut keys = Vec::new();
+        let patterns = fields.tables("checks", doc, KINDS.len(), |fields| {
+            let (kind, _) = KINDS[fields.variant("kind", "The kind says what is checked.", &KINDS)?];
+            if !matches!(kind, "always" | "finally") {
+                return Pattern::read(fields, kind, programs);
+            }
+            keys.push(read_key_check(fields, kind == "always"));
+            None
+        });
+        (patterns.concat(), keys)
     }
 
-    fn read(fields: &mut Fields, programs: &[String]) -> Option<Vec<Pattern>> {
-        let (kind, _) = KINDS[fields.variant("kind", "The kind says what is checked.", &KINDS)?];
+    fn read(fields: &mut Fields, kind: &str, programs: &[String]) -> Option<Vec<Pattern>> {
         let doc =
             "The check reads only the lines of this program or machine. By default it reads those of all programs.";
         let program = fields.text("program", doc, false);
@@ -109,4 +126,30 @@ impl Pattern {
         };
         Some(lines.into_iter().filter_map(pattern).collect())
     }
+}
+
+fn read_key_check(fields: &mut Fields, is_always: bool) -> KeyCheck {
+    const COUNT_MAX: u64 = 1_000_000_000;
+    let doc = "The check covers the keys that begin with this text, in which `*` stands for any characters other than \
+               `/`. With Kubernetes, a key has the form `pods/default/web-0`.";
+    let key = fields.text("key", doc, true).unwrap_or_default();
+    let count_min = fields.number("count_min", "There must be at least this many such keys.", 0..=COUNT_MAX, 0);
+    let doc = "There must be at most this many such keys. By default there is no limit.";
+    let count_max = fields.optional_number("count_max", doc, 0..=COUNT_MAX, None).unwrap_or(u64::MAX);
+    if count_max < count_min {
+        fields.wrong("count_max", format!("expected at least count_min = {count_min}"));
+    }
+    let doc = "If the values are JSON objects, `value` applies to the field with this path, such as `status.phase` or \
+               `spec.containers[0].image`. A field that is missing counts as empty.";
+    let field = fields.text("field", doc, false);
+    let value = fields.text("value", "The value of each such key must match this regular expression.", false);
+    if value.is_none() && (field.is_some() || !(fields.is_set("count_min") || fields.is_set("count_max"))) {
+        fields.wrong("value", "missing; expected a regular expression, or else count_min or count_max without field");
+    }
+    let value = value.and_then(|value| {
+        Regex::new(&value)
+            .inspect_err(|error| fields.wrong("value", format!("{error}; expected a regular expression")))
+            .ok()
+    });
+    KeyCheck { is_always, key, count: count_min..=count_max, field: field.unwrap_or_default(), value }
 }

@@ -1,8 +1,8 @@
 //! Describes the messages of etcd's API in the same words that the simulator uses for its own clients.
 use bytes::Bytes;
 use detcd_history::{
-    Body, Compact, Compare, Delete, Field, Grant, Keys, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
-    TimeToLive, Txn,
+    Access, Body, Compact, Compare, Delete, Field, Grant, Keys, Lease, Put, Range, Relation, Request, Sort, SortBy,
+    SortOrder, Text, TimeToLive, Txn,
 };
 use detcd_node::proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use detcd_oracle::describe;
@@ -56,6 +56,45 @@ pub fn request(path: &str, message: Bytes) -> String {
         "Authenticate" => say(message, |it: pb::AuthenticateRequest| format!("log in as {}", it.name)),
         other => other.into(),
     }
+}
+
+/// Tells what a request does to the store.
+pub fn access(path: &str, message: Bytes) -> Access {
+    fn writes<M: Message + Default>(message: Bytes, keys: impl FnOnce(M) -> Vec<Text>) -> Option<Access> {
+        Some(keys(M::decode(message).ok()?)).filter(|keys| !keys.is_empty()).map(|keys| Access::Write(keys.into()))
+    }
+    let below = |name: &[u8]| vec![format!("{}/", text(name)).into()];
+    let of_leader = |leader: Option<election::LeaderKey>| Vec::from_iter(leader.map(|leader| text(&leader.key)));
+    let access = match method(path) {
+        "Put" => writes(message, |it: pb::PutRequest| vec![text(&it.key)]),
+        "DeleteRange" => writes(message, |it: pb::DeleteRangeRequest| vec![text(&it.key)]),
+        "Txn" => writes(message, |it| keys_of_txn(&it)),
+        "Lock" => writes(message, |it: lock::LockRequest| below(&it.name)),
+        "Unlock" => writes(message, |it: lock::UnlockRequest| vec![text(&it.key)]),
+        "Campaign" => writes(message, |it: election::CampaignRequest| below(&it.name)),
+        "Proclaim" => writes(message, |it: election::ProclaimRequest| of_leader(it.leader)),
+        "Resign" => writes(message, |it: election::ResignRequest| of_leader(it.leader)),
+        "LeaseGrant" => pb::LeaseGrantRequest::decode(message).ok().map(|it| Access::Grant { ttl_s: it.ttl }),
+        "LeaseKeepAlive" => Some(Access::Renew),
+        "Watch" => match pb::WatchRequest::decode(message).ok().and_then(|it| it.request_union) {
+            // A watch of all keys begins at the key "\0".
+            Some(RequestUnion::CreateRequest(it)) => Some(Access::Watch(text(&it.key).trim_end_matches('\0').into())),
+            _ => None,
+        },
+        _ => None,
+    };
+    access.unwrap_or(Access::Other)
+}
+
+fn keys_of_txn(txn: &pb::TxnRequest) -> Vec<Text> {
+    let operations = txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref());
+    let keys = operations.flat_map(|operation| match operation {
+        Operation::RequestRange(_) => Vec::new(),
+        Operation::RequestPut(it) => vec![text(&it.key)],
+        Operation::RequestDeleteRange(it) => vec![text(&it.key)],
+        Operation::RequestTxn(it) => keys_of_txn(it),
+    });
+    keys.collect()
 }
 
 pub fn answer(path: &str, message: Bytes) -> String {

@@ -1,0 +1,89 @@
+//! Runs a scenario twice without faults, and keeps what a search and a comparison need of these runs.
+use std::{
+    env,
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::Path,
+};
+
+use detcd_oracle::{
+    checkers::Verdict,
+    programs::{Outcome, Places, Reference},
+};
+use serde::{Deserialize, Serialize};
+use toml::Table;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    engine::runner::{self, Plan, Run},
+    programs::PROGRAMS,
+    scenario::Scenario,
+};
+
+/// The environment variable that names a folder in which the processes of one command share their surveys.
+pub const CACHE: &str = "DETCD_SURVEYS";
+/// The seeds of the two runs. In a search, both stand for a run without faults.
+const SEEDS: [u64; 2] = [0, 1_000_000];
+/// The second run's wall clock is later by a day, an hour, a minute and a second, so that its timestamps differ.
+const LATER_S: u64 = 90_061;
+/// These fields of a scenario make no difference to a run without faults.
+const UNUSED: [&str; 6] = ["claim", "found", "faults", "expect", "search", "compare"];
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Survey {
+    pub reference: Reference,
+    pub places: Places,
+}
+
+impl Survey {
+    /// # Errors
+    /// Fails if a run without faults does not hold.
+    pub fn of(scenario: &Scenario) -> Result<Survey, String> {
+        let Some(folder) = env::var_os(CACHE) else { return Survey::make(scenario) };
+        // The cache only saves time, so a survey is made anew if the cache cannot be used.
+        Survey::cached(scenario, folder.as_ref()).unwrap_or_else(|_| Survey::make(scenario))
+    }
+
+    fn cached(scenario: &Scenario, folder: &Path) -> io::Result<Result<Survey, String>> {
+        let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
+        table.retain(|name, _| !UNUSED.contains(&name));
+        let hash = xxh3_64(format!("{table}{}", scenario.programs.folder().display()).as_bytes());
+        fs::create_dir_all(folder)?;
+        let mut file =
+            File::options().create(true).read(true).append(true).open(folder.join(format!("{hash:016x}")))?;
+        // Other processes wait here while the first one makes the survey.
+        file.lock()?;
+        let mut text = String::new();
+        if file.read_to_string(&mut text)? > 0 {
+            return Ok(serde_json::from_str(&text)?);
+        }
+        let survey = Survey::make(scenario);
+        let _ = file.write_all(&serde_json::to_vec(&survey)?); // A file that is cut off fails to parse.
+        Ok(survey)
+    }
+
+    fn make(scenario: &Scenario) -> Result<Survey, String> {
+        let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
+        calm.programs.compare = None;
+        let machines = calm.programs.tested_machines();
+        let mut observe = |seed| {
+            let run = runner::run(&Plan::new(calm.clone(), seed), &|_| {});
+            calm.clock.epoch_s += LATER_S;
+            match trouble(&run) {
+                Some(why) => Err(format!("the run without faults with seed {seed} does not hold: {why}")),
+                None => Ok((Outcome::of(&run.history, &machines), Places::of(&run.history, &machines, calm.run_ms))),
+            }
+        };
+        let (first, mut places) = observe(SEEDS[0])?;
+        let (second, other_places) = observe(SEEDS[1])?;
+        places.keep_common(&other_places);
+        Ok(Survey { reference: Reference([first, second]), places })
+    }
+}
+
+/// Returns the reason why a run has failed or has not come to its end.
+fn trouble(run: &Run) -> Option<String> {
+    let violated = run.checkers.iter().find(|(_, verdict)| matches!(verdict, Verdict::Violated(_)));
+    let aborted = run.abort.as_ref().map(|abort| abort.text.clone());
+    aborted.or(run.undecided(PROGRAMS)).or(violated.map(|(checker, _)| format!("{checker} is violated")))
+}

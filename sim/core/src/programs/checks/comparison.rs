@@ -1,0 +1,57 @@
+//! Compares a run with the runs without faults, and words the result.
+use std::sync::Arc;
+
+use detcd_oracle::{
+    checkers::Verdict,
+    programs::{Difference, Machines, Outcome, Reference},
+};
+
+use crate::programs::log::Log;
+
+const COMPARISON: &str = "comparison";
+/// The most differences that a failure lists after the first.
+const FURTHER_SHOWN: usize = 4;
+
+#[derive(Clone)]
+pub struct Comparison {
+    /// The runs without faults, or the reason why they cannot be compared with.
+    pub reference: Result<Arc<Reference>, String>,
+    /// See [`Reference::compare`].
+    pub ignored: Vec<String>,
+    pub machines: Machines,
+}
+
+impl Comparison {
+    fn outcome(&self, log: &Log) -> Outcome {
+        log.recorder().with(|record| Outcome::of(&record.history, &self.machines))
+    }
+
+    /// Called when the run is over. Fails the run if it differs, and returns the report row.
+    pub fn finish(&self, log: &Log) -> (&'static str, Verdict) {
+        let reference = match &self.reference {
+            Ok(reference) => reference,
+            Err(why) => return (COMPARISON, Verdict::Undecided { why: why.clone() }),
+        };
+        let (checked, differences) = reference.compare(&self.outcome(log), &self.ignored);
+        if let [Difference { key, program, text, .. }, further @ ..] = &differences[..] {
+            let mut why = text.clone();
+            why.extend(further.iter().take(FURTHER_SHOWN).map(|difference| format!("\n  also: {}", difference.text)));
+            why.extend(
+                (further.len() > FURTHER_SHOWN).then(|| format!("\n  and {} more", further.len() - FURTHER_SHOWN)),
+            );
+            why += "\n  If a correct program can do this, add the key to compare.ignore. If it only needs more time, \
+                    raise recovery_phase_ms.";
+            log.fail_about(key.as_deref().map(Into::into), program.as_deref().unwrap_or("check"), why);
+        }
+        (COMPARISON, Verdict::Holds { checked, undecided: 0 })
+    }
+
+    /// Returns a line that says where a failed run first differs from the runs without faults. It repeats nothing that
+    /// the text of the `failure` says.
+    pub fn first_difference(&self, log: &Log, failure: &str) -> Option<String> {
+        let reference = self.reference.as_ref().ok()?;
+        let Difference { at, text, .. } = reference.first_difference(&self.outcome(log), &self.ignored)?;
+        let what = if failure.starts_with(&text) { String::new() } else { format!(": {text}") };
+        Some(format!("\n  The run first differs from the runs without faults at {at}{what}"))
+    }
+}

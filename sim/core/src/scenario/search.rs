@@ -1,0 +1,78 @@
+//! Reads the tables `[search]` and `[compare]`, with which a scenario needs neither faults nor checks.
+use crate::fields::{Fields, spelling};
+
+/// The kinds of faults that a search injects.
+pub const SEARCHED_KINDS: [&str; 9] = [
+    "hold_watch",
+    "batch_watch",
+    "break_watch",
+    "lose_answer",
+    "expire_lease",
+    "compact",
+    "kill",
+    "pause",
+    "partition",
+];
+
+#[derive(Debug, Clone)]
+pub struct Search {
+    /// The programs that the faults hit.
+    pub on: Vec<String>,
+    /// The kinds of faults that are not injected.
+    pub skip: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Compare {
+    pub ignore: Vec<String>,
+}
+
+impl Search {
+    /// Reads the table, if the scenario has it. `programs` may be attacked, and `default` are those that are.
+    pub(super) fn read(fields: &mut Fields, programs: &[String], default: &[String]) -> Option<Search> {
+        let doc = "With this table, which can be empty, the simulator finds the faults by itself. It first runs the \
+                   programs without faults, to learn their writes and watches. The seeds 1, 2, 3 and so on then each \
+                   inject one fault at one of these places, and later seeds inject mixtures. Only the last six digits \
+                   of a seed choose the faults, and seed 0 has none. `--dry-run` lists the faults. The scenario cannot \
+                   have `faults` of its own, and `[compare]` is turned on.";
+        let search = fields.table("search", doc, |fields| {
+            let doc = "The faults hit these programs. The default is all of your programs or, if you have none, \
+                       `controller-manager`.";
+            let on = fields.texts("on", doc).unwrap_or(default.to_vec());
+            if let Some(name) = on.iter().find(|name| !programs.contains(name)) {
+                fields.wrong("on", format!("there is no program {name:?}; {}", spelling::advice(name, programs)));
+            }
+            let doc = "No faults of these kinds are injected. For example, list `kill` if your program keeps its \
+                       progress only in memory.";
+            let skip = fields.texts("skip", doc).unwrap_or_default();
+            if let Some(kind) = skip.iter().find(|kind| !SEARCHED_KINDS.contains(&kind.as_str())) {
+                let advice = spelling::advice(kind, &SEARCHED_KINDS);
+                fields.wrong("skip", format!("a search injects no {kind:?}; {advice}"));
+            }
+            Search { on, skip }
+        });
+        let search = Some(search).filter(|_| fields.is_set("search"))?;
+        if search.on.is_empty() {
+            fields.wrong("search", "there is no program that the faults could hit; add `[[programs]]`");
+        } else if fields.is_set("faults") {
+            fields.wrong("faults", "the seed chooses the faults because of [search]; remove one of the two");
+        }
+        Some(search)
+    }
+}
+
+impl Compare {
+    pub(super) fn read(fields: &mut Fields) -> Option<Compare> {
+        let doc = "With this table, which can be empty, each run is compared with two runs without faults. The run \
+                   fails if a key is created or deleted more often, or ends differently. It also fails if a program \
+                   stops working, loses a watch or keeps making far more calls. Anything in which the two runs differ \
+                   is left out, and so is any key that they still change in their recovery phase.";
+        let compare = fields.table("compare", doc, |fields| {
+            let doc = "The comparison leaves out the keys that begin with one of these texts, in which `*` stands for \
+                       any characters other than `/`. To leave out only some fields, add a space and the start of \
+                       their path, as in `databases/ status.attempts`.";
+            Compare { ignore: fields.texts("ignore", doc).unwrap_or_default() }
+        });
+        Some(compare).filter(|_| fields.is_set("compare") || fields.is_set("search"))
+    }
+}

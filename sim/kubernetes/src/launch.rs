@@ -1,0 +1,108 @@
+//! The commands and the files with which the parts of the control plane start.
+use std::{collections::BTreeMap, path::PathBuf};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+
+use crate::balancer::{ADDRESS, HOST};
+
+/// The path of the kubeconfig on every machine.
+pub const KUBECONFIG: &str = "/machine/.kube/config";
+/// The token with which the proxy calls its API server. It is valid only inside the simulation.
+const TOKEN: &str = "simulation";
+const TOKENS: &str = "/etc/kubernetes/tokens.csv";
+const SIGNING_KEY: &str = "/etc/kubernetes/service-accounts.key";
+/// The simulated kubelet does the work of these controllers, or sends none of the heartbeats that they wait for.
+const REPLACED_CONTROLLERS: [&str; 4] =
+    ["nodelifecycle", "persistentvolume-binder", "persistentvolume-expander", "attachdetach"];
+
+/// The absolute paths of the binaries.
+pub struct Binaries {
+    pub api_server: String,
+    pub kubectl: String,
+}
+
+pub struct Launch {
+    /// The program and its arguments, with the placeholders of a scenario's programs.
+    pub command: Vec<String>,
+    /// The contents of files, by their absolute paths.
+    pub texts: BTreeMap<PathBuf, String>,
+}
+
+/// Returns the files with which a program finds the API servers.
+pub fn client_files() -> BTreeMap<PathBuf, String> {
+    let port = ADDRESS.port();
+    let kubeconfig = format!(
+        "apiVersion: v1\nkind: Config\nclusters: [{{name: simulation, cluster: {{server: 'http://{HOST}:{port}'}}}}]\n\
+         contexts: [{{name: simulation, context: {{cluster: simulation, namespace: default}}}}]\n\
+         current-context: simulation\n"
+    );
+    // controller-runtime reads this file to learn where the lease of its leader election belongs. It uses a path below
+    // `/var/run`, which is a link to `/run`.
+    let namespace = "/run/secrets/kubernetes.io/serviceaccount/namespace";
+    [(KUBECONFIG.into(), kubeconfig), (namespace.into(), "default".into())].into()
+}
+
+/// Starts an API server, and beside it the proxy that accepts plain HTTP.
+pub fn api_server(binaries: &Binaries, flags: &[String]) -> Launch {
+    let port = ADDRESS.port();
+    let script = format!(
+        "\"$0\" proxy --server=https://127.0.0.1:6443 --insecure-skip-tls-verify --token={TOKEN} --address=0.0.0.0 \
+         --port={port} --disable-filter >/dev/null 2>&1 & exec \"$@\""
+    );
+    let command = [
+        "/bin/sh",
+        "-c",
+        &script,
+        &binaries.kubectl,
+        &binaries.api_server,
+        "--etcd-servers={endpoints}",
+        "--storage-media-type=application/json",
+        "--advertise-address={address}",
+        "--cert-dir=certificates",
+        &format!("--token-auth-file={TOKENS}"),
+        "--authorization-mode=AlwaysAllow",
+        "--anonymous-auth=false",
+        "--allow-privileged",
+        "--endpoint-reconciler-type=none",
+        "--service-cluster-ip-range=10.96.0.0/12",
+        &format!("--service-account-issuer=https://{HOST}"),
+        &format!("--service-account-key-file={SIGNING_KEY}"),
+        &format!("--service-account-signing-key-file={SIGNING_KEY}"),
+        // As in envtest, a pod needs no service account. The plugin would also give each pod a volume with a random name.
+        "--disable-admission-plugins=ServiceAccount",
+        "--enable-priority-and-fairness=false",
+    ];
+    let texts = [(TOKENS.into(), format!("{TOKEN},admin,1,system:masters\n")), (SIGNING_KEY.into(), signing_key())];
+    Launch { command: words(&command, flags), texts: texts.into() }
+}
+
+pub fn controller_manager(binary: &str, flags: &[String]) -> Launch {
+    let command = [
+        binary,
+        &format!("--kubeconfig={KUBECONFIG}"),
+        "--secure-port=0",
+        "--leader-elect=false",
+        &format!("--controllers=*,-{}", REPLACED_CONTROLLERS.join(",-")),
+    ];
+    Launch { command: words(&command, flags), texts: client_files() }
+}
+
+/// Calls kubectl until it succeeds. It may fail while a fault is active, or while a new kind is not yet served.
+pub fn kubectl(binaries: &Binaries, arguments: &[String]) -> Launch {
+    let script = "for pause in 1 1 2 4 8; do \"$@\" && exit; sleep $pause; done; exec \"$@\"";
+    Launch { command: words(&["/bin/sh", "-c", script, "sh", &binaries.kubectl], arguments), texts: client_files() }
+}
+
+fn words(own: &[&str], further: &[String]) -> Vec<String> {
+    own.iter().map(|word| word.to_string()).chain(further.iter().cloned()).collect()
+}
+
+/// Returns a key on the curve P-256 (RFC 5915), which the API server demands for the tokens of service accounts. It is
+/// no secret, because the tokens are valid only inside the simulation.
+fn signing_key() -> String {
+    const HEAD: [u8; 7] = [0x30, 0x31, 0x02, 0x01, 0x01, 0x04, 0x20];
+    const CURVE: [u8; 12] = [0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
+    let label = "EC PRIVATE KEY";
+    let key = BASE64_STANDARD.encode([&HEAD[..], &[1; 32], &CURVE].concat());
+    format!("-----BEGIN {label}-----\n{key}\n-----END {label}-----\n")
+}

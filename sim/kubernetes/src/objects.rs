@@ -1,0 +1,151 @@
+//! Reads the keys and values that the API server stores as objects.
+use detcd_history::without_random_words;
+use serde_json::Value;
+
+/// The name of the only node.
+pub const NODE: &str = "node";
+const PREFIX: &str = "/registry/";
+/// Only the API server itself needs these resources, or they are logs. They are left out of the history.
+const HIDDEN: [&str; 8] = [
+    "apiservices",
+    "events",
+    "flowschemas",
+    "ipaddresses",
+    "masterleases",
+    "prioritylevelconfigurations",
+    "ranges",
+    "servicecidrs",
+];
+/// The objects of these resources record who has led or which states were passed, so any fault may change them.
+const VOLATILE: [&str; 4] = ["controllerrevisions", "endpoints", "endpointslices", "leases"];
+/// The resources that are stored under another name (`SpecialDefaultResourcePrefixes` in Kubernetes).
+const STORED_NAMES: [(&str, &str); 5] = [
+    ("services/specs/", "services/"),
+    ("services/endpoints/", "endpoints/"),
+    ("minions/", "nodes/"),
+    ("ingress/", "ingresses/"),
+    ("controllers/", "replicationcontrollers/"),
+];
+/// These fields count the versions of an object or tell how it came about, and not what it is.
+const COUNTERS: [&str; 5] = ["uid", "resourceVersion", "generation", "observedGeneration", "managedFields"];
+const COUNTING_ANNOTATIONS: [&str; 2] =
+    ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
+
+/// One version of an object.
+#[derive(Debug, Clone)]
+pub struct Object {
+    /// The resource, the namespace if there is one, and the name, as in `pods/default/web-0`.
+    pub key: String,
+    /// The object. It is null if the object is deleted.
+    pub value: Value,
+}
+
+impl Object {
+    pub fn is_key(key: &str) -> bool {
+        key.starts_with(PREFIX) || key == "compact_rev_key"
+    }
+
+    /// Reads a key of the store, with its value unless it is deleted. Returns `None` if the object is hidden.
+    pub fn read(key: &str, value: Option<&[u8]>) -> Option<Object> {
+        let mut key = key.strip_prefix(PREFIX)?;
+        // A resource of a CustomResourceDefinition is stored below its group.
+        if let Some((_, rest)) = key.split_once('/').filter(|(group, _)| group.contains('.')) {
+            key = rest;
+        }
+        let renamed =
+            STORED_NAMES.iter().find_map(|(stored, name)| Some(format!("{name}{}", key.strip_prefix(stored)?)));
+        let mut object = Object { key: renamed.unwrap_or(key.to_owned()), value: Value::Null };
+        if HIDDEN.contains(&object.resource()) || object.key.starts_with("leases/kube-system/apiserver-") {
+            return None;
+        }
+        object.value = value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
+        Some(object)
+    }
+
+    pub fn resource(&self) -> &str {
+        self.key.split('/').next().unwrap_or_default()
+    }
+
+    /// Returns the key with `*` in place of the random parts of the name.
+    pub fn name(&self) -> String {
+        const RANDOM_LEN: usize = 5;
+        let metadata = &self.value["metadata"];
+        // The pods of a StatefulSet have a `generateName` too, although their names are not generated.
+        let has_index = metadata["labels"].get("statefulset.kubernetes.io/pod-name").is_some();
+        let is_generated = metadata.get("generateName").is_some() && !has_index;
+        match self.key.get(..self.key.len().saturating_sub(RANDOM_LEN)).filter(|_| is_generated) {
+            Some(stem) => without_random_words(&format!("{stem}*")),
+            None => without_random_words(&self.key),
+        }
+    }
+
+    /// Whether the comparison and the search leave the object out.
+    pub fn is_volatile(&self) -> bool {
+        // Every cluster has these objects, so a fault at one of them would say nothing about the programs.
+        let is_standard = self.key.starts_with("serviceaccounts/") && self.key.ends_with("/default")
+            || self.key.ends_with("/kube-root-ca.crt")
+            || self.key.strip_prefix("nodes/") == Some(NODE);
+        is_standard || VOLATILE.contains(&self.resource())
+    }
+
+    /// Returns the object without the fields that may differ after any fault. Each condition is reduced to its status,
+    /// by its type, as in `status.conditions.Ready`.
+    pub fn stable_fields(&self) -> Value {
+        let mut value = self.value.clone();
+        if self.resource() == "customresourcedefinitions" {
+            // The schemas are large, and no controller changes them.
+            value.pointer_mut("/spec/versions").map(Value::take);
+        }
+        remove_counters(&mut value);
+        if let Some(conditions) = value.pointer_mut("/status/conditions").filter(|it| it.is_array()) {
+            let all = conditions.as_array().into_iter().flatten();
+            *conditions = all.filter_map(|it| Some((it["type"].as_str()?, it["status"].clone()))).collect();
+        }
+        value
+    }
+}
+
+fn remove_counters(value: &mut Value) {
+    let is_counter = |name: &str| COUNTERS.contains(&name) || COUNTING_ANNOTATIONS.contains(&name);
+    for path in ["/metadata", "/metadata/annotations", "/status"] {
+        if let Some(Value::Object(fields)) = value.pointer_mut(path) {
+            fields.retain(|name, _| !is_counter(name));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(key: &str, value: Value) -> Option<Object> {
+        Object::read(key, Some(value.to_string().as_bytes()))
+    }
+
+    #[test]
+    fn an_object_has_the_name_that_kubectl_shows() {
+        let key = |stored| read(stored, json!({})).map(|object| object.key);
+        assert_eq!(key("/registry/services/specs/default/db").unwrap(), "services/default/db");
+        assert_eq!(key("/registry/example.com/databases/default/db").unwrap(), "databases/default/db");
+        assert_eq!(key("/registry/minions/node").unwrap(), "nodes/node");
+        assert_eq!(key("/registry/events/default/db.17a"), None);
+    }
+
+    #[test]
+    fn only_a_generated_name_is_random() {
+        let name = |key, metadata| read(key, json!({ "metadata": metadata })).unwrap().name();
+        assert_eq!(name("/registry/pods/default/job-x7k2p", json!({ "generateName": "job-" })), "pods/default/job-*");
+        let of_set = json!({ "generateName": "db-", "labels": { "statefulset.kubernetes.io/pod-name": "db-0" } });
+        assert_eq!(name("/registry/pods/default/db-0", of_set), "pods/default/db-0");
+    }
+
+    #[test]
+    fn the_order_and_the_wording_of_conditions_do_not_count() {
+        let conditions = json!([{ "type": "Ready", "status": "True", "message": "since a moment" }]);
+        let pod = json!({ "metadata": { "uid": "1", "name": "a" }, "status": { "conditions": conditions } });
+        let expected = json!({ "metadata": { "name": "a" }, "status": { "conditions": { "Ready": "True" } } });
+        assert_eq!(read("/registry/pods/default/a", pod).unwrap().stable_fields(), expected);
+    }
+}

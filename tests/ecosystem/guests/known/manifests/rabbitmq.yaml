@@ -1,0 +1,7 @@
+apiVersion: rabbitmq.com/v1beta1
+kind: RabbitmqCluster
+metadata:
+  name: queue
+spec:
+  persistence:
+    storage: 10Gi
