@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_history::{Event, NodeNumber, ProgramEvent};
+use detcd_oracle::programs::Verb;
 use detcd_sim_core::programs::{
     Guest, Pause,
     calls::{Moment, WriteTrigger},
@@ -208,7 +209,8 @@ impl Machine {
 
     async fn at_write(&self, moment: Moment, key: &str, act: Box<dyn FnOnce(&Machine) + Send>) {
         assert!(!matches!(self.runs, Runs::Member { .. }), "{} is a member; expected a program's machine", self.name);
-        let trigger = WriteTrigger { program: self.name.to_string(), moment, count: 1, key: key.to_owned() };
+        let trigger =
+            WriteTrigger { program: self.name.to_string(), moment, verb: Verb::Write, count: 1, key: key.to_owned() };
         let reached = self.world.inside().programs.interceptor().wait_for(trigger);
         let (mut done, has_acted) = oneshot::channel();
         let machine = self.clone();

@@ -31,6 +31,21 @@ const COUNTERS: [&str; 5] = ["uid", "resourceVersion", "generation", "observedGe
 const COUNTING_ANNOTATIONS: [&str; 2] =
     ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
 
+/// The API groups of Kubernetes itself whose names end with `.k8s.io`. Its other groups have no dot in their names.
+const BUILT_IN_GROUPS: &str = "admissionregistration apiextensions apiregistration authentication authorization \
+    certificates coordination discovery events flowcontrol.apiserver internal.apiserver networking node \
+    rbac.authorization resource scheduling storage storagemigration";
+/// Older operators elect their leader with a ConfigMap that has this annotation.
+const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
+
+/// Returns the name of a resource. A custom resource has its group in its name, as in `databases.example.com`, because
+/// two groups may have the same plural.
+pub fn resource_name(group: &str, plural: &str) -> String {
+    let is_listed = |short: &str| BUILT_IN_GROUPS.split_whitespace().any(|name| name == short);
+    let is_built_in = !group.contains('.') || group.strip_suffix(".k8s.io").is_some_and(is_listed);
+    if is_built_in { plural.to_owned() } else { format!("{plural}.{group}") }
+}
+
 /// One version of an object.
 #[derive(Debug, Clone)]
 pub struct Object {
@@ -47,11 +62,12 @@ impl Object {
 
     /// Reads a key of the store, with its value unless it is deleted. Returns `None` if the object is hidden.
     pub fn read(key: &str, value: Option<&[u8]>) -> Option<Object> {
-        let mut key = key.strip_prefix(PREFIX)?;
+        let key = key.strip_prefix(PREFIX)?;
         // A resource of a CustomResourceDefinition is stored below its group.
-        if let Some((_, rest)) = key.split_once('/').filter(|(group, _)| group.contains('.')) {
-            key = rest;
-        }
+        let key = &match key.splitn(3, '/').collect::<Vec<_>>()[..] {
+            [group, plural, rest] if group.contains('.') => format!("{}/{rest}", resource_name(group, plural)),
+            _ => key.to_owned(),
+        };
         let renamed =
             STORED_NAMES.iter().find_map(|(stored, name)| Some(format!("{name}{}", key.strip_prefix(stored)?)));
         let mut object = Object { key: renamed.unwrap_or(key.to_owned()), value: Value::Null };
@@ -85,7 +101,8 @@ impl Object {
         let is_standard = self.key.starts_with("serviceaccounts/") && self.key.ends_with("/default")
             || self.key.ends_with("/kube-root-ca.crt")
             || self.key.strip_prefix("nodes/") == Some(NODE);
-        is_standard || VOLATILE.contains(&self.resource())
+        let is_lease = self.value["metadata"]["annotations"].get(LEADER_ANNOTATION).is_some();
+        is_standard || is_lease || VOLATILE.contains(&self.resource())
     }
 
     /// Returns the object without the fields that may differ after any fault. Each condition is reduced to its status,
@@ -128,7 +145,7 @@ mod tests {
     fn an_object_has_the_name_that_kubectl_shows() {
         let key = |stored| read(stored, json!({})).map(|object| object.key);
         assert_eq!(key("/registry/services/specs/default/db").unwrap(), "services/default/db");
-        assert_eq!(key("/registry/example.com/databases/default/db").unwrap(), "databases/default/db");
+        assert_eq!(key("/registry/example.com/databases/default/db").unwrap(), "databases.example.com/default/db");
         assert_eq!(key("/registry/minions/node").unwrap(), "nodes/node");
         assert_eq!(key("/registry/events/default/db.17a"), None);
     }

@@ -3,6 +3,8 @@ use detcd_history::Access;
 use prost::Message;
 use serde_json::Value;
 
+use crate::objects::resource_name;
+
 /// The first bytes of a body in protobuf, which an `Envelope` follows.
 const MAGIC: &[u8] = b"k8s\0";
 
@@ -31,15 +33,18 @@ struct Metadata {
 pub fn read_request(method: &str, target: &str, body: &[u8]) -> (String, Access) {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    let rest = match &segments[..] {
-        ["api", _, rest @ ..] | ["apis", _, _, rest @ ..] => rest,
-        _ => &[],
+    let (group, rest) = match &segments[..] {
+        ["api", _, rest @ ..] => ("", rest),
+        ["apis", group, _, rest @ ..] => (*group, rest),
+        _ => ("", &[][..]),
     };
     let (collection, rest) = match rest {
         [] => return (format!("{method} {path}"), Access::Other),
         ["namespaces", name, "status" | "finalize"] => ("namespaces/".to_owned(), &[*name, rest[2]][..]),
-        ["namespaces", namespace, resource, rest @ ..] => (format!("{resource}/{namespace}/"), rest),
-        [resource, rest @ ..] => (format!("{resource}/"), rest),
+        ["namespaces", namespace, plural, rest @ ..] => {
+            (format!("{}/{namespace}/", resource_name(group, plural)), rest)
+        }
+        [plural, rest @ ..] => (format!("{}/", resource_name(group, plural)), rest),
     };
     let name = rest.first().map(|name| name.to_string()).or_else(|| name_in(body).filter(|_| method == "POST"));
     let key = collection + name.as_deref().unwrap_or_default();
@@ -97,6 +102,7 @@ mod tests {
             Access::Watch("jobs/".into()),
         );
         check("GET /api/v1/namespaces/a/pods?limit=500", b"", "list pods/a/", Access::Other);
+        check("GET /apis/a.io/v1/services/b", b"", "get services.a.io/b", Access::Other);
         check("GET /apis/batch/v1?timeout=32s", b"", "GET /apis/batch/v1", Access::Other);
     }
 }

@@ -31,7 +31,7 @@ impl fmt::Display for Searched {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "tried {} of {} single faults, and {} mixtures", self.tried.len(), self.faults, self.mixtures)?;
         if self.missed > 0 {
-            write!(f, "; {} runs did not meet their fault, and do not count", self.missed)?;
+            write!(f, "; runs that did not meet their fault, and do not count: {}", self.missed)?;
         }
         match (1..=self.faults).find(|position| !self.tried.contains(position)) {
             Some(next) => write!(f, "; to go on, use --seeds {next}..{}", self.faults),

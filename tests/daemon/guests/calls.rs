@@ -60,6 +60,15 @@ fn a_retry_every_millisecond_fails_the_run() {
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+fn a_fault_at_a_deletion_lets_other_writes_pass() {
+    let steps =
+        ["etcd idle-if-any k/", "etcd put k/1 a", "etcd put k/2 a", "etcd delete k/1", "etcd put k/3 a", "idle"];
+    let check = key_check("finally", "key = 'k/', count_min = 1, count_max = 1");
+    Scenario::of_steps(&steps, &(at_write("kill", "after delete of k/") + &check)).run().expect(0, &["keys: holds"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
 fn a_kill_before_a_write_prevents_it_and_a_kill_after_it_does_not() {
     let steps = ["etcd idle-if-any k/", "etcd put k/1 a", "etcd put other a", "etcd put k/2 a", "print done", "idle"];
     for (when, count) in [("before write 2 to k/", 1), ("after write 2 to k/", 2), ("after write", 1)] {
@@ -86,6 +95,14 @@ fn a_lost_answer_makes_a_program_repeat_a_write_that_was_executed() {
         let scenario = Scenario::of_steps(&["etcd append items/", "idle"], &(at_write("lose_answer", when) + &check));
         scenario.run().expect(1, &["expected at most 1 keys that begin with items/", "a creates items/1"]);
     }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+fn a_check_of_keys_that_never_exist_proves_nothing() {
+    let misspelled = key_check("always", "key = 'leader/', count_max = 1");
+    Scenario::of_steps(&["etcd put leaders/a a", "idle"], &misspelled).run().expect(2, &["no key begins with leader/"]);
+    Scenario::new(&misspelled).run().expect(64, &["need programs"]);
 }
 
 #[test]

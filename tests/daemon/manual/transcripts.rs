@@ -112,8 +112,8 @@ fn reports_look_as_the_guides_show_them() {
 
 #[test]
 fn scenarios_of_the_guides_are_valid() {
-    for guide in ["docs/guides/scenarios.md", "docs/guides/faults.md", "docs/guides/programs.md"] {
-        let page = read(guide);
+    for guide in ["scenarios", "faults", "programs", "kubernetes"] {
+        let page = read(&format!("docs/guides/{guide}.md"));
         let is_scenario = |text: &str| ["claim", "[[faults]]", "[[programs]]"].iter().any(|it| text.starts_with(it));
         let scenarios: Vec<_> = blocks(&page).map(|(_, text)| text).filter(|text| is_scenario(text)).collect();
         assert!(scenarios.len() >= 2, "{guide}");

@@ -257,6 +257,7 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         reference: plan.reference.clone(),
         ignored: compare.ignore.clone(),
         machines: scenario.programs.tested_machines(),
+        has_planned_calls: scenario.calls.is_some(),
     });
     let settings = Settings {
         members: scenario.cluster.nodes,

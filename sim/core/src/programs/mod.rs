@@ -50,7 +50,11 @@ use self::{
     kubernetes::ControlPlane,
 };
 pub use self::{
-    checks::{comparison::Comparison, output::MARK, patterns::Pattern},
+    checks::{
+        comparison::{Comparison, INPUT_LOST},
+        output::MARK,
+        patterns::Pattern,
+    },
     guest::{Guest, GuestProcess, Pause},
     kubernetes::{API_SERVER, KubernetesOptions, MANAGER},
     log::{Log, Stop},

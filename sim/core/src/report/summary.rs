@@ -23,7 +23,7 @@ use crate::{
         runner::{Choice, Fork, Ops, Plan, Run},
     },
     monitor::coverage::Coverage,
-    programs::PROGRAMS,
+    programs::{INPUT_LOST, MANAGER, PROGRAMS},
     scenario::Scenario,
 };
 
@@ -163,9 +163,11 @@ impl Summary {
         self.why.last().filter(|_| differs && self.result == RunResult::Violated)
     }
 
-    /// Whether the run is undecided only because the programs have not met the faults that a search has chosen.
+    /// Whether the run is undecided only because the faults that a search has chosen have not hit the programs, or have
+    /// hit a simulated client.
     pub fn has_missed_its_place(&self) -> bool {
-        let is_missed = |why: &String| why.starts_with(NO_EFFECT) || why.starts_with(NOT_MET);
+        let is_missed =
+            |why: &String| why.starts_with(NO_EFFECT) || why.starts_with(NOT_MET) || why.ends_with(INPUT_LOST);
         self.search.is_some() && self.result == RunResult::Undecided && self.why.iter().all(is_missed)
     }
 
@@ -194,7 +196,12 @@ impl Summary {
 fn faults_met(scenario: &Scenario, run: &Run) -> Vec<Met> {
     // A call that comes within two election timeouts still meets a cluster that recovers.
     let aftermath_ns = 2 * scenario.cluster.election_ms * 1_000_000;
-    let machines = scenario.programs.tested_machines();
+    let mut machines = scenario.programs.tested_machines();
+    // The controller manager is always at work, and would meet every fault in place of the user's programs.
+    let is_hit = scenario.faults.iter().any(|entry| entry.program.as_deref() == Some(MANAGER));
+    if scenario.programs.kubernetes.is_some() && !scenario.programs.all.is_empty() && !is_hit {
+        machines.remove(MANAGER);
+    }
     if machines.is_empty() {
         Vec::new()
     } else {

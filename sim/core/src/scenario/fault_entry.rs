@@ -231,7 +231,9 @@ impl Cue {
                         fsync 2 after conf_change_appended`.\n\
                         - A write has the format `before|after write [COUNT] [to KEY]`, for example `after write 2 to \
                         jobs/`. Only the writes to keys that begin with `KEY` count. `before` is the moment before the \
-                        request leaves the machine, and `after` is the moment before the program reads the answer.";
+                        request leaves the machine, and `after` is the moment before the program reads the answer.\n\
+                        - `before|after delete [COUNT] [of KEY]` counts only the calls that delete, and `create` only \
+                        those that create an object of Kubernetes.";
         let when = fields.text("when", when_doc, false);
         let by_doc = "This is the member on which the event in `when` must happen, or the program that must write. Set \
                       this field if the fault should hit something else. By default it is the target itself.";

@@ -127,8 +127,12 @@ impl ProgramList {
     }
 
     /// # Errors
-    /// Fails if a program or one of its files does not exist, or if no guest can run on this machine.
+    /// Fails if a program or one of its files does not exist, if no guest can run on this machine, or
+    /// if there are checks of keys but no programs.
     pub fn check_launch(&self) -> Result<(), String> {
+        if self.is_empty() && !self.key_checks.is_empty() {
+            return Err("the checks `always` and `finally` need programs; add `[[programs]]`, or remove them".into());
+        }
         let advice = self.folder.as_ref().map_or(String::new(), |folder| {
             format!(
                 ". Its paths start at folder = {folder:?}, relative to the working directory; change either of them"

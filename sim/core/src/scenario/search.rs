@@ -70,7 +70,7 @@ impl Compare {
         let compare = fields.table("compare", doc, |fields| {
             let doc = "The comparison leaves out the keys that begin with one of these texts, in which `*` stands for \
                        any characters other than `/`. To leave out only some fields, add a space and the start of \
-                       their path, as in `databases/ status.attempts`.";
+                       their path, as in `workers/ attempts`.";
             Compare { ignore: fields.texts("ignore", doc).unwrap_or_default() }
         });
         Some(compare).filter(|_| fields.is_set("compare") || fields.is_set("search"))

@@ -26,17 +26,22 @@ pub struct KeyState {
     /// Whether there have been enough keys at some time. Until then `always` accepts too few, because the store starts
     /// empty.
     has_had_enough: bool,
+    has_had_any: bool,
     /// The number of times that the check has been evaluated.
     pub runs: u64,
 }
 
 impl KeyState {
     pub fn new(check: KeyCheck) -> KeyState {
-        KeyState { check, keys: BTreeMap::new(), has_had_enough: false, runs: 0 }
+        KeyState { check, keys: BTreeMap::new(), has_had_enough: false, has_had_any: false, runs: 0 }
     }
 
     pub fn pattern(&self) -> &str {
         &self.check.key
+    }
+
+    pub fn reads_value_of(&self, key: &str) -> bool {
+        self.check.value.is_some() && begins_with(key, &self.check.key)
     }
 
     /// Takes in all changes of one revision.
@@ -51,6 +56,7 @@ impl KeyState {
                 _ => self.keys.insert(change.key.clone(), Arc::clone(change)),
             };
         }
+        self.has_had_any |= !covered.is_empty();
         let Some(last) = covered.last().filter(|_| self.check.is_always) else { return Ok(()) };
         self.runs += 1;
         self.has_had_enough |= self.keys.len() as u64 >= *self.check.count.start();
@@ -65,8 +71,9 @@ impl KeyState {
     /// # Errors
     /// Fails if the check does not hold now. The error has the last change of a key that is to blame, and the reason.
     pub fn finish(&mut self) -> Result<(), (Option<Arc<Change>>, String)> {
-        // A check of values says nothing if there are no keys, unless it is meant to show that there are none.
-        let is_vacuous = self.keys.is_empty() && self.check.value.is_some();
+        // Without keys a check says nothing, unless it is meant to show that there are none. The key may be misspelled.
+        let has_keys = if self.check.value.is_some() { !self.keys.is_empty() } else { self.has_had_any };
+        let is_vacuous = !has_keys && *self.check.count.end() > 0;
         self.runs += u64::from(!is_vacuous);
         if let Some(why) = self.wrong_count() {
             return Err((self.keys.values().next_back().cloned(), format!("{why} at the end")));

@@ -20,7 +20,7 @@ pub use self::{
     keys::{KeyCheck, KeyState},
     met::{Met, met},
     outcome::Outcome,
-    places::{Places, ProgramPlaces, WatchPlace, WritePlace},
+    places::{Places, ProgramPlaces, Verb, WatchPlace, WritePlace},
     reference::{Difference, Reference},
 };
 

@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
-    Change, ChangeKind, Event, Fields, Outcome as CallOutcome, Phase, ProgramEvent, Stamped, Text, family_of,
-    without_random_words,
+    Change, ChangeKind, Event, Fields, Phase, ProgramEvent, Stamped, Text, family_of, without_random_words,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,8 +24,6 @@ pub struct Outcome {
     pub(super) end: u64,
     /// Whether a program has been started more than once.
     pub(super) has_restarts: bool,
-    /// Whether a call of a simulated client may have had no effect.
-    pub(super) has_failed_clients: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -132,7 +129,6 @@ impl<'a> Reader<'a> {
     fn observe(&mut self, Stamped { at, event, .. }: &'a Stamped, half: Option<usize>, machines: &'a Machines) {
         match event {
             Event::Changed { change, .. } if !change.is_volatile => self.changed(at.0, change, half),
-            Event::Return { outcome, .. } => self.outcome.has_failed_clients |= !matches!(outcome, CallOutcome::Ok(_)),
             Event::Program { program: machine, what } => {
                 if let Some(program) = machines.get(&**machine) {
                     self.outcome.has_restarts |= *what == ProgramEvent::Started && !self.started.insert(machine);

@@ -25,9 +25,20 @@ pub struct ProgramPlaces {
     pub ttl_s: u64,
 }
 
-/// The `count`th write of the program to a key that begins with `key`.
+/// Selects write calls. The number of a program's updates often depends on timing, so a call that creates or deletes is
+/// easier to find again among its like than among all writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Verb {
+    /// Any call that writes.
+    Write,
+    Create,
+    Delete,
+}
+
+/// The `count`th call of the program with this verb and a key that begins with `key`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WritePlace {
+    pub verb: Verb,
     pub key: String,
     pub count: u64,
     /// The number of earlier places that change the same family of keys in the same way.
@@ -47,9 +58,30 @@ pub struct WatchPlace {
 #[derive(Default)]
 struct Seen<'a> {
     places: ProgramPlaces,
-    /// The write calls, each with its machine, its number and its keys.
-    calls: Vec<(&'a Text, u64, &'a [Text])>,
-    rounds: BTreeMap<(String, ChangeKind), usize>,
+    calls: Vec<WriteCall<'a>>,
+    rounds: BTreeMap<(String, Verb, ChangeKind), usize>,
+}
+
+struct WriteCall<'a> {
+    machine: &'a Text,
+    number: u64,
+    verb: Verb,
+    keys: &'a [Text],
+}
+
+impl Verb {
+    /// Returns the narrowest verb that selects a write with this description.
+    pub fn of(request: &str) -> Verb {
+        match request.split(' ').next() {
+            Some("create") => Verb::Create,
+            Some("delete") => Verb::Delete,
+            _ => Verb::Write,
+        }
+    }
+
+    pub fn selects(self, call: Verb) -> bool {
+        self == Verb::Write || self == call
+    }
 }
 
 impl Places {
@@ -77,10 +109,19 @@ impl Places {
     pub fn keep_common(&mut self, other: &Places) {
         self.0.retain(|program, own| {
             let Some(other) = other.0.get(program) else { return false };
-            own.writes.retain(|own| other.writes.iter().any(|it| it.key == own.key && it.count >= own.count));
+            let reaches = |it: &WritePlace, own: &WritePlace| it.is_like(own.verb, &own.key) && it.count >= own.count;
+            own.writes.retain(|own| other.writes.iter().any(|it| reaches(it, own)));
             own.watches.retain(|own| other.watches.iter().any(|it| it.key == own.key));
+            // Watches are opened side by side, so their order is luck, too.
+            own.watches.sort_by(|one, next| one.key.cmp(&next.key));
             true
         });
+    }
+}
+
+impl WritePlace {
+    fn is_like(&self, verb: Verb, key: &str) -> bool {
+        self.verb == verb && self.key == key
     }
 }
 
@@ -88,10 +129,12 @@ impl<'a> Seen<'a> {
     fn acted(&mut self, at_ms: u64, machine: &'a Text, what: &'a ProgramEvent) {
         let places = &mut self.places;
         match what {
-            ProgramEvent::Call { number, access, .. } => {
+            ProgramEvent::Call { number, request, access, .. } => {
                 places.first_call_ms.get_or_insert(at_ms);
                 match access {
-                    Access::Write(keys) => self.calls.push((machine, *number, keys)),
+                    Access::Write(keys) => {
+                        self.calls.push(WriteCall { machine, number: *number, verb: Verb::of(request), keys })
+                    }
                     Access::Grant { ttl_s } => places.ttl_s = places.ttl_s.max(*ttl_s.max(&0) as u64),
                     Access::Renew => places.first_renewal_ms = places.first_renewal_ms.or(Some(at_ms)),
                     Access::Watch(_) | Access::Other => {}
@@ -114,18 +157,21 @@ impl<'a> Seen<'a> {
             watch.first_event_ms.get_or_insert(at_ms);
         }
         let Some((machine, number)) = &change.writer else { return };
-        let Some(call) = self.calls.iter().rposition(|call| call.0 == machine && call.1 == *number) else { return };
-        let Some(written) = self.calls[call].2.iter().find(|key| change.key.starts_with(&***key)) else { return };
+        let Some(call) = self.calls.iter().rposition(|call| call.machine == machine && call.number == *number) else {
+            return;
+        };
+        let WriteCall { verb, keys, .. } = self.calls[call];
+        let Some(written) = keys.iter().find(|key| change.key.starts_with(&***key)) else { return };
         let stable = before_random(&change.name);
         let key = if written.len() < stable.len() { written } else { stable };
-        let rounds = self.rounds.entry((family_of(&change.name), change.kind)).or_default();
+        let rounds = self.rounds.entry((family_of(&change.name), verb, change.kind)).or_default();
         if *rounds == ROUNDS_MAX {
             return;
         }
-        let earlier = self.calls[..=call].iter().filter(|(.., keys)| keys.iter().any(|other| other.starts_with(key)));
-        let count = earlier.count() as u64;
-        if self.places.writes.iter().all(|write| write.key != key || write.count != count) {
-            self.places.writes.push(WritePlace { key: key.to_owned(), count, round: *rounds, at_ms });
+        let earlier = self.calls[..=call].iter().filter(|call| verb.selects(call.verb));
+        let count = earlier.filter(|call| call.keys.iter().any(|other| other.starts_with(key))).count() as u64;
+        if self.places.writes.iter().all(|write| !write.is_like(verb, key) || write.count != count) {
+            self.places.writes.push(WritePlace { verb, key: key.to_owned(), count, round: *rounds, at_ms });
             *rounds += 1;
         }
     }

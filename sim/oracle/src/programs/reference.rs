@@ -6,6 +6,7 @@
 //! A correct program may also differ in these ways:
 //! - It creates and deletes fewer keys, because it has skipped a state that was outdated when it learned of it.
 //! - It creates keys with a lease again, and they have other values, because another copy has become the leader.
+//! - An object has further fields, such as the time of a retry. But no list may have further items.
 //! - After a restart, it creates and deletes temporary keys again.
 use std::collections::BTreeSet;
 
@@ -56,10 +57,8 @@ impl Reference {
     /// `ignored` is a pattern of keys, which may be followed by a space and a pattern of fields.
     pub fn compare(&self, run: &Outcome, ignored: &[String]) -> (u64, Vec<Difference>) {
         let mut comparison = Comparison { reference: &self.0, run, ignored, facts: 0, differences: Vec::new() };
-        if !run.has_failed_clients {
-            let names: BTreeSet<_> = self.0[0].keys.keys().chain(run.keys.keys()).collect();
-            names.into_iter().for_each(|name| comparison.compare_key(name));
-        }
+        let names: BTreeSet<_> = self.0[0].keys.keys().chain(run.keys.keys()).collect();
+        names.into_iter().for_each(|name| comparison.compare_key(name));
         comparison.compare_progress();
         self.0[0].programs.keys().for_each(|program| comparison.compare_work(program));
         comparison.differences.sort_by_key(|difference| difference.at);
@@ -98,8 +97,7 @@ impl Comparison<'_> {
         if self.is_ignored(name, None) || !has_settled || first.count() != second.count() {
             return;
         }
-        // If the runs without faults have different names beside this one, its name may be random, too.
-        if first.creations.is_empty() && !siblings(&self.reference[0], name).eq(siblings(&self.reference[1], name)) {
+        if first.creations.is_empty() && self.may_be_random(name) {
             return;
         }
         self.facts += 1;
@@ -121,6 +119,33 @@ impl Comparison<'_> {
         }));
     }
 
+    /// Whether the runs without faults have different names at the place where this name begins to be unknown.
+    fn may_be_random(&self, name: &str) -> bool {
+        let folders = name.rmatch_indices('/').map(|(slash, _)| &name[..=slash]).chain([""]);
+        let mut entries = folders.map(|folder| self.reference.each_ref().map(|outcome| entries_of(outcome, folder)));
+        entries
+            .find(|[first, second]| !first.is_empty() || !second.is_empty())
+            .is_some_and(|[first, second]| first != second)
+    }
+
+    /// Finds an item that a list has in addition to those that it has without faults.
+    fn extra_item(&self, name: &str, references: [&KeyHistory; 2], own: &KeyHistory) -> Option<(u64, String)> {
+        own.values.iter().find_map(|(field, got)| {
+            let item = &field[..=field.rfind(']')?];
+            let list = &item[..=item.rfind('[')?];
+            let [first, second] =
+                references.map(|it| Vec::from_iter(it.values.keys().filter(|it| it.starts_with(list))));
+            let last_change = |outcome: &Outcome| {
+                let changes = outcome.keys.get(name)?.changed.iter().filter(|(field, _)| field.starts_with(list));
+                changes.map(|(_, at)| *at).max()
+            };
+            let is_extra = first == second && !first.iter().any(|field| field.starts_with(item));
+            (is_extra && self.has_settled(last_change) && !self.is_ignored(name, Some(field))).then(|| {
+                (own.changed[field], format!("ends with a longer list, because it has {field} = {}", values(got)))
+            })
+        })
+    }
+
     /// Returns the field that has differed for the longest time, as that time and a description.
     fn wrong_field(
         &mut self,
@@ -128,7 +153,7 @@ impl Comparison<'_> {
         [first, second]: [&KeyHistory; 2],
         own: &KeyHistory,
     ) -> Option<(u64, String)> {
-        let mut wrong = Vec::new();
+        let mut wrong = Vec::from_iter(self.extra_item(name, [first, second], own));
         for (field, expected) in &first.values {
             let has_settled = self.has_settled(|outcome| outcome.keys.get(name)?.changed.get(field).copied());
             if !has_settled || second.values.get(field) != Some(expected) || self.is_ignored(name, Some(field)) {
@@ -199,11 +224,10 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns the names that are the same as this one up to its last slash.
-fn siblings<'a>(outcome: &'a Outcome, name: &'a str) -> impl Iterator<Item = &'a String> {
-    let folder = &name[..name.rfind('/').map_or(0, |slash| slash + 1)];
-    let candidates = outcome.keys.range(folder.to_owned()..).map(|(name, _)| name);
-    candidates.take_while(move |name| name.starts_with(folder)).filter(move |name| !name[folder.len()..].contains('/'))
+/// Returns the parts of the names between `folder` and the next slash.
+fn entries_of<'a>(outcome: &'a Outcome, folder: &str) -> BTreeSet<&'a str> {
+    let below = outcome.keys.range(folder.to_owned()..).map_while(|(name, _)| name.strip_prefix(folder));
+    below.filter_map(|rest| rest.split('/').next()).collect()
 }
 
 /// Finds the first creation or deletion that neither run without faults has.

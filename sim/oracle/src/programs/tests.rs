@@ -8,7 +8,7 @@ use detcd_history::{
 use super::*;
 
 /// Builds the outcome of a run whose recovery phase lasts from 20 s to 40 s. Each step has the form `SECOND VERB [KEY
-/// [VALUE]]`.
+/// [VALUE]]`, and a value with fields has the form `a=1&b=2`.
 fn outcome(steps: &str) -> Outcome {
     let mut events = vec![(20, Event::Phase(Phase::Recovery)), (40, Event::Phase(Phase::Over))];
     for step in format!("0 start, {steps}").split(", ") {
@@ -16,7 +16,9 @@ fn outcome(steps: &str) -> Outcome {
         let [second, verb, key, value] = [(); 4].map(|()| words.next().unwrap_or_default());
         let act = |what| Event::Program { program: "a".into(), what };
         let change = |kind, lease| {
-            let fields = (kind != ChangeKind::Deleted).then(|| (String::new(), value.to_owned())).into_iter().collect();
+            let field =
+                |text: &str| text.split_once('=').map_or(("".into(), text.into()), |(a, b)| (a.into(), b.into()));
+            let fields = value.split('&').filter(|_| kind != ChangeKind::Deleted).map(field).collect();
             let name = without_random_words(key).into();
             let difference = "".into();
             let change = Change {
@@ -49,7 +51,8 @@ fn outcome(steps: &str) -> Outcome {
         events.push((second.parse().unwrap(), event));
     }
     events.sort_by_key(|(second, _)| *second);
-    let stamp = |(sequence, (second, event))| Stamped { at: Nanos(second * 1_000_000_000), sequence, event };
+    let stamp =
+        |(sequence, (second, event)): (_, (u64, _))| Stamped { at: Nanos(second * 1_000_000_000), sequence, event };
     let history: Vec<_> = (0..).zip(events).map(stamp).collect();
     Outcome::of(&history, &[("a".to_owned(), "a".to_owned())].into())
 }
@@ -78,6 +81,13 @@ fn the_whole_history_of_a_key_counts() {
 }
 
 #[test]
+fn an_object_may_have_further_fields_but_a_list_no_further_items() {
+    check("1 put k items[0]=a", "1 put k items[0]=a&retried=once", "");
+    check("1 put k items[0]=a", "1 put k items[0]=a&items[1]=a", "k ends with a longer list");
+    check("1 put k items[0]=a, 25 update k items[0]=b", "1 put k items[0]=b&items[1]=a", "");
+}
+
+#[test]
 fn a_correct_program_may_skip_states_and_repeat_temporary_work_after_a_restart() {
     check("1 put k v, 2 delete k, 3 put l v, 4 update l w", "5 put l w", "");
     let twice = "1 put k v, 2 delete k, 4 put k v, 5 delete k";
@@ -97,6 +107,7 @@ fn a_key_with_a_lease_only_has_to_come_back() {
 fn what_differs_without_faults_is_random() {
     check_with(["1 put k v", "1 put k w"], "1 put k x", "");
     check_with(["1 put k/17 v", "1 put k/4 v"], "1 put k/9 v", "");
+    check_with(["1 put k/17/state v", "1 put k/4/state v"], "1 put k/9/state v", "");
     check_with(["1 put k/abc v", "1 put k/xyz v"], "1 put k/rst v", "");
 }
 

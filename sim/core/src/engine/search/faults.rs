@@ -8,7 +8,13 @@ use detcd_oracle::programs::{Places, ProgramPlaces, WatchPlace, WritePlace};
 use detcd_world::seed::Seed;
 use toml::{Table, Value};
 
-use crate::{programs::API_SERVER, scenario::Scenario};
+use crate::{
+    programs::{
+        API_SERVER,
+        calls::{Moment, WriteTrigger},
+    },
+    scenario::Scenario,
+};
 
 const LAG_MS: u64 = 2_000;
 const BATCH_MS: u64 = 3_000;
@@ -77,7 +83,9 @@ fn attackers<'a>(scenario: &'a Scenario, places: &'a Places) -> impl Iterator<It
     let api_servers = scenario.programs.kubernetes.as_ref().map_or(0, |kubernetes| kubernetes.api_servers);
     let programs = scenario.programs.search.iter().flat_map(|search| &search.on);
     programs.filter_map(move |program| {
-        Some(Attacker { program, places: places.0.get(program)?, run_ms: scenario.run_ms, api_servers })
+        // An operator that only starts and renews its lease has done nothing that a fault could spoil.
+        let places = places.0.get(program).filter(|places| api_servers == 0 || !places.writes.is_empty())?;
+        Some(Attacker { program, places, run_ms: scenario.run_ms, api_servers })
     })
 }
 
@@ -102,7 +110,8 @@ impl Attacker<'_> {
 
     /// The duration of a fault that makes the program's leases expire.
     fn long_ms(&self) -> u64 {
-        let ttl_s = if self.api_servers > 0 { KUBERNETES_TTL_S } else { self.places.ttl_s };
+        // A client library may need another TTL to notice that a lease is gone.
+        let ttl_s = if self.api_servers > 0 { KUBERNETES_TTL_S } else { self.places.ttl_s.saturating_mul(2) };
         ttl_s.saturating_mul(1_000).min(self.run_ms) + SHORT_MS
     }
 
@@ -140,11 +149,11 @@ impl Attacker<'_> {
     fn at_write(&self, write: &WritePlace) -> Vec<(usize, Vec<Entry>)> {
         let entry = |kind, moment, duration_ms| self.when(kind, cue(moment, write), 0, duration_ms);
         vec![
-            (0, vec![entry("kill", "after", DOWN_MS)]),
-            (1, vec![entry("lose_answer", "before", LOST_MS).with("key", write.key.as_str())]),
-            (2, vec![entry("pause", "before", self.long_ms())]),
-            (3, vec![entry("pause", "after", self.long_ms())]),
-            (3, vec![entry("kill", "before", DOWN_MS)]),
+            (0, vec![entry("kill", Moment::After, DOWN_MS)]),
+            (1, vec![entry("lose_answer", Moment::Before, LOST_MS).with("key", write.key.as_str())]),
+            (2, vec![entry("pause", Moment::Before, self.long_ms())]),
+            (3, vec![entry("pause", Moment::After, self.long_ms())]),
+            (3, vec![entry("kill", Moment::Before, DOWN_MS)]),
         ]
     }
 
@@ -174,17 +183,16 @@ impl Attacker<'_> {
         let pairs = writes.iter().flat_map(|first| writes.iter().map(move |later| (first, later)));
         let pairs = pairs.filter(|(first, later)| first.at_ms + LEAD_MS < later.at_ms);
         let attack = |server, first: &WritePlace, later: &WritePlace| {
-            let stale = self.when("hold_watch", cue("before", first), 0, self.run_ms).with("by", self.program);
+            let stale = self.when("hold_watch", cue(Moment::Before, first), 0, self.run_ms).with("by", self.program);
             let stale = Entry { on: format!("{API_SERVER}-{server}"), ..stale };
-            Attack(vec![stale, self.when("kill", cue("after", later), 0, DOWN_MS)])
+            Attack(vec![stale, self.when("kill", cue(Moment::After, later), 0, DOWN_MS)])
         };
         servers.flat_map(|server| pairs.clone().map(move |(first, later)| attack(server, first, later))).collect()
     }
 }
 
-fn cue(moment: &str, WritePlace { key, count, .. }: &WritePlace) -> String {
-    let count = if *count > 1 { format!(" {count}") } else { String::new() };
-    format!("{moment} write{count} to {key}")
+fn cue(moment: Moment, WritePlace { verb, key, count, .. }: &WritePlace) -> String {
+    WriteTrigger { program: String::new(), moment, verb: *verb, count: *count, key: key.clone() }.to_string()
 }
 
 impl Entry {

@@ -42,15 +42,18 @@ pub fn plan(scenario: Scenario, seed: u64) -> Plan {
     Plan { reference, choice, ..Plan::new(with_faults(&scenario, Some(attack)), seed) }
 }
 
-const NO_PLACES: &str = "the search has found no place for a fault, because the programs make no call to etcd or \
-    Kubernetes without faults. `run --seed 0 --log programs=info` shows what they print";
+const NO_PLACES: &str = "the search has found no place for a fault, because without faults the programs make no call \
+    to etcd, or write no object of Kubernetes. `run --seed 0 --log programs=info` shows what they print";
 
 /// Lists the faults of a search, each with its seed.
 ///
 /// # Errors
-/// Fails if a run without faults does not hold.
+/// Fails if a run without faults does not hold, or shows no place for a fault.
 pub fn describe(scenario: &Scenario) -> Result<String, String> {
     let list = faults::list(scenario, &Survey::of(scenario)?.places);
+    if list.is_empty() {
+        return Err(NO_PLACES.into());
+    }
     let lines = (1..).zip(&list).map(|(seed, attack)| format!("{seed:>4}  {attack}\n"));
     Ok(lines.chain([format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1)]).collect())
 }

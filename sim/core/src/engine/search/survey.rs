@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use detcd_history::{Event, ProgramEvent};
 use detcd_oracle::{
     checkers::Verdict,
     programs::{Outcome, Places, Reference},
@@ -68,9 +69,11 @@ impl Survey {
         let machines = calm.programs.tested_machines();
         let mut observe = |seed| {
             let run = runner::run(&Plan::new(calm.clone(), seed), &|_| {});
+            let date =
+                if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
             calm.clock.epoch_s += LATER_S;
-            match trouble(&run) {
-                Some(why) => Err(format!("the run without faults with seed {seed} does not hold: {why}")),
+            match trouble(&run).or_else(|| crash_loop(&run, &calm)) {
+                Some(why) => Err(format!("the run without faults with seed {seed}{date} does not hold: {why}")),
                 None => Ok((Outcome::of(&run.history, &machines), Places::of(&run.history, &machines, calm.run_ms))),
             }
         };
@@ -86,4 +89,21 @@ fn trouble(run: &Run) -> Option<String> {
     let violated = run.checkers.iter().find(|(_, verdict)| matches!(verdict, Verdict::Violated(_)));
     let aborted = run.abort.as_ref().map(|abort| abort.text.clone());
     aborted.or(run.undecided(PROGRAMS)).or(violated.map(|(checker, _)| format!("{checker} is violated")))
+}
+
+/// Kubernetes restarts a program that exits with an error, so that fails no run. But without faults it must not happen
+/// again and again.
+fn crash_loop(run: &Run, scenario: &Scenario) -> Option<String> {
+    const CRASHES_MAX: usize = 2;
+    let mut machines = scenario.programs.kubernetes.iter().flat_map(|_| scenario.programs.machines().into_keys());
+    machines.find_map(|machine| {
+        let is_crash = |event: &Event| match event {
+            Event::Program { program, what: ProgramEvent::Ended { how } } => {
+                **program == machine && !how.ends_with(" 0")
+            }
+            _ => false,
+        };
+        let crashes = run.history.iter().filter(|stamped| is_crash(&stamped.event)).count();
+        (crashes > CRASHES_MAX).then(|| format!("{machine} exits with an error {crashes} times"))
+    })
 }

@@ -10,6 +10,7 @@ use detcd_node::{
     },
     proto::etcdserverpb::WatchResponse,
 };
+use detcd_oracle::programs::Verb;
 use loona_hpack::Decoder;
 use prost::Message;
 
@@ -119,7 +120,7 @@ impl Frame {
             (_, Content::Other) => Lane::Stream(0),
             _ => Lane::Stream(self.stream),
         };
-        let ended = Head::read(&self.bytes).filter(|head| matches!(head.kind, HEADERS | RST_STREAM));
+        let ended = Head::read(&self.bytes).filter(|head| head.kind == HEADERS);
         (Item::new(self.bytes, lane, cargo, events), ended.map(|head| head.stream))
     }
 }
@@ -165,7 +166,7 @@ impl Grpc {
                 while let Some(message) = next_message(&mut call.asked) {
                     let request = describe(&message, |message| words::request(&call.path, message));
                     let access = plain(&message).map_or(Access::Other, |message| words::access(&call.path, message));
-                    cargo = call.asks(&access);
+                    cargo = call.asks(&request, &access);
                     events.push(ProgramEvent::Call { number: call.number, peer: self.peer.clone(), request, access });
                 }
             }
@@ -221,11 +222,11 @@ impl Grpc {
 }
 
 impl Call {
-    fn asks(&mut self, access: &Access) -> Cargo {
+    fn asks(&mut self, request: &str, access: &Access) -> Cargo {
         match access {
             Access::Write(keys) => {
                 self.written = Some(keys.clone());
-                Cargo::Write { number: self.number, keys: keys.clone() }
+                Cargo::Write { number: self.number, verb: Verb::of(request), keys: keys.clone() }
             }
             Access::Watch(key) => {
                 self.requested_watches.push_back(key.clone());

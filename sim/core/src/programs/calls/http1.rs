@@ -3,6 +3,7 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use detcd_history::{Access, ProgramEvent, Text};
+use detcd_oracle::programs::Verb;
 use httparse::Status;
 use serde_json::Value;
 
@@ -47,7 +48,7 @@ impl Http1 {
         let Some(Status::Complete((request, access))) = read else { return item(bytes, Cargo::Other, Vec::new()) };
         let number = self.calls.next_number();
         let cargo = match &access {
-            Access::Write(keys) => Cargo::Write { number, keys: keys.clone() },
+            Access::Write(keys) => Cargo::Write { number, verb: Verb::of(&request), keys: keys.clone() },
             Access::Renew => Cargo::Renewal,
             _ => Cargo::Other,
         };

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, mem, sync::Arc, task::Waker, time::Duration};
 
 use detcd_history::Text;
+use detcd_oracle::programs::Verb;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
@@ -63,16 +64,22 @@ pub enum Moment {
     After,
 }
 
-/// The moment of a program's write. Its text has the form `before|after write [COUNT] [to KEY]`.
+/// The moment of a program's write. Its text has the form `before|after write [COUNT] [to KEY]` or
+/// `before|after create|delete [COUNT] [of KEY]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteTrigger {
     /// The name of the program that writes, or of one of its machines.
     pub program: String,
     pub moment: Moment,
+    pub verb: Verb,
     pub count: u64,
     /// Only writes to keys that begin with this text count.
     pub key: String,
 }
+
+/// Each verb with its word, and with the word that comes before the key.
+const VERBS: [(Verb, &str, &str); 3] =
+    [(Verb::Write, "write", " to "), (Verb::Create, "create", " of "), (Verb::Delete, "delete", " of ")];
 
 struct Waiter {
     trigger: WriteTrigger,
@@ -191,9 +198,11 @@ fn has_key(keys: &[Text], prefix: &str) -> bool {
 
 impl Waiter {
     fn reach(&mut self, caller: &Caller, cargo: &Cargo) -> bool {
-        let WriteTrigger { program, moment, count, key } = &self.trigger;
+        let WriteTrigger { program, moment, verb, count, key } = &self.trigger;
         match cargo {
-            Cargo::Write { number, keys } if caller.is_called(program) && has_key(keys, key) => {
+            Cargo::Write { number, verb: called, keys }
+                if caller.is_called(program) && verb.selects(*called) && has_key(keys, key) =>
+            {
                 self.count += 1;
                 // Later writes qualify too, because the one that the trigger names may never get an answer.
                 if self.count >= *count {
@@ -213,32 +222,38 @@ impl WriteTrigger {
     /// # Errors
     /// The result is an error if the text is about a write, but has a mistake.
     pub fn parse(text: &str, program: &str) -> Option<Result<WriteTrigger, String>> {
-        const EXPECTED: &str = "expected before|after write [COUNT] [to KEY], such as `after write 2 to jobs/`";
-        let (head, key) = text.trim_start().split_once(" to ").unwrap_or((text, ""));
-        let words: Vec<_> = head.split_whitespace().collect();
-        let (moment, count) = match words[..] {
-            ["before", "write", ref count @ ..] => (Moment::Before, count),
-            ["after", "write", ref count @ ..] => (Moment::After, count),
-            ["write", ..] => return Some(Err(EXPECTED.into())),
-            _ => return None,
+        let (verb, word, before_key) =
+            text.split_whitespace().take(2).find_map(|word| VERBS.into_iter().find(|verb| verb.1 == word))?;
+        let (head, key) = text.split_once(before_key).unwrap_or((text, ""));
+        let read = || {
+            let (moment, count) = match head.split_whitespace().collect::<Vec<_>>()[..] {
+                [moment, _] => (moment, 1),
+                [moment, _, count] => (moment, count.parse().ok().filter(|count| *count > 0)?),
+                _ => return None,
+            };
+            let moment = match moment {
+                "before" => Moment::Before,
+                "after" => Moment::After,
+                _ => return None,
+            };
+            Some(WriteTrigger { program: program.into(), moment, verb, count, key: key.into() })
         };
-        let count = match count {
-            [] => Some(1),
-            [count] => count.parse().ok().filter(|count| *count > 0),
-            _ => None,
-        };
-        let trigger = count.map(|count| WriteTrigger { program: program.into(), moment, count, key: key.into() });
-        Some(trigger.ok_or(EXPECTED.into()))
+        let preposition = before_key.trim();
+        let expected = format!(
+            "expected before|after {word} [COUNT] [{preposition} KEY], such as `after {word} 2 {preposition} jobs/`"
+        );
+        Some(read().ok_or(expected))
     }
 }
 
 /// Formats the trigger as in scenario files, without its program.
 impl fmt::Display for WriteTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.moment == Moment::Before { "before write" } else { "after write" })?;
+        let (_, word, before_key) = VERBS.into_iter().find(|verb| verb.0 == self.verb).expect("each verb has a word");
+        write!(f, "{} {word}", if self.moment == Moment::Before { "before" } else { "after" })?;
         if self.count > 1 {
             write!(f, " {}", self.count)?;
         }
-        if self.key.is_empty() { Ok(()) } else { write!(f, " to {}", self.key) }
+        if self.key.is_empty() { Ok(()) } else { write!(f, "{before_key}{}", self.key) }
     }
 }

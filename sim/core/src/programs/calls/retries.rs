@@ -54,7 +54,7 @@ impl Retries {
         (*count > limit).then(|| {
             format!(
                 "retries without a pause, because this call has failed more than {limit} times in a second: \
-                 {request}\nLet the program wait between its attempts, or raise its retries_per_second_max"
+                 {request}\n  Let the program wait between its attempts, or raise its retries_per_second_max."
             )
         })
     }

@@ -76,11 +76,13 @@ fn damaged_grpc_makes_no_panic() {
 
 #[test]
 fn a_trigger_is_printed_as_it_was_read() {
-    for text in ["before write", "after write 2", "after write 3 to a key to b"] {
+    for text in
+        ["before write", "after write 2", "after write 3 to a key to b", "before delete 2 of a to b", "after create"]
+    {
         assert_eq!(WriteTrigger::parse(text, "a").unwrap().unwrap().to_string(), text);
     }
     assert!(
-        ["write", "after write 0", "after write 1 2"]
+        ["write", "after write 0", "after write 1 2", "after delete to a", "at create"]
             .iter()
             .all(|text| WriteTrigger::parse(text, "a").unwrap().is_err())
     );

@@ -6,6 +6,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use detcd_history::{ProgramEvent, Text};
+use detcd_oracle::programs::Verb;
 
 #[derive(Default)]
 pub struct Valve {
@@ -43,6 +44,7 @@ pub enum Cargo {
     /// The end of the request of a write.
     Write {
         number: u64,
+        verb: Verb,
         keys: Box<[Text]>,
     },
     /// The start of the answer to a write.
@@ -93,7 +95,7 @@ impl Valve {
         self.held.is_empty() && self.passed.is_empty()
     }
 
-    /// Stops holding back the items of a stream that has ended. The frame that ends it must not wait, because HTTP/2
+    /// Stops holding back the items of a stream whose trailers have come. These must not wait, because HTTP/2
     /// compresses the headers of all streams together (RFC 9113, section 4.3).
     pub fn release_stream(&mut self, stream: u32) {
         let own = self.held.iter_mut().filter(|item| item.lane.stream() == Some(stream));

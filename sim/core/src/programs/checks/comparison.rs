@@ -1,6 +1,7 @@
 //! Compares a run with the runs without faults, and words the result.
 use std::sync::Arc;
 
+use detcd_history::{Event, Stamped};
 use detcd_oracle::{
     checkers::Verdict,
     programs::{Difference, Machines, Outcome, Reference},
@@ -9,6 +10,7 @@ use detcd_oracle::{
 use crate::programs::log::Log;
 
 const COMPARISON: &str = "comparison";
+pub const INPUT_LOST: &str = "one of the scenario's `calls` has failed, so the programs have had another input";
 /// The most differences that a failure lists after the first.
 const FURTHER_SHOWN: usize = 4;
 
@@ -19,6 +21,8 @@ pub struct Comparison {
     /// See [`Reference::compare`].
     pub ignored: Vec<String>,
     pub machines: Machines,
+    /// Whether simulated clients make planned calls, on which the programs' work may depend.
+    pub has_planned_calls: bool,
 }
 
 impl Comparison {
@@ -32,6 +36,11 @@ impl Comparison {
             Ok(reference) => reference,
             Err(why) => return (COMPARISON, Verdict::Undecided { why: why.clone() }),
         };
+        let has_failed =
+            |it: &Stamped| matches!(&it.event, Event::Return { outcome, .. } if outcome.trouble().is_some());
+        if self.has_planned_calls && log.recorder().with(|record| record.history.iter().any(has_failed)) {
+            return (COMPARISON, Verdict::Undecided { why: INPUT_LOST.into() });
+        }
         let (checked, differences) = reference.compare(&self.outcome(log), &self.ignored);
         if let [Difference { key, program, text, .. }, further @ ..] = &differences[..] {
             let mut why = text.clone();

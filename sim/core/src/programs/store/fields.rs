@@ -3,14 +3,20 @@ use std::collections::BTreeSet;
 
 use detcd_history::Fields;
 use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The most fields that a description names.
 const FIELDS_SHOWN: usize = 5;
+const VALUE_BYTES_MAX: usize = 16 << 10;
 const VALUE_CHARS_MAX: usize = 40;
 
-/// Splits a value. A deleted key has no value, and no fields.
-pub fn of(value: Option<&[u8]>) -> Fields {
+/// Splits a value. A deleted key has no value, and no fields. A large value is replaced by its hash unless it
+/// `is_read_whole`, because the history keeps every version.
+pub fn of(value: Option<&[u8]>, is_read_whole: bool) -> Fields {
     let Some(value) = value else { return Fields::new() };
+    if value.len() > VALUE_BYTES_MAX && !is_read_whole {
+        return [(String::new(), format!("{} bytes with hash {:016x}", value.len(), xxh3_64(value)))].into();
+    }
     match serde_json::from_slice(value) {
         Ok(object @ Value::Object(_)) => of_json(&object),
         _ => [(String::new(), str::from_utf8(value).map_or_else(|_| value.escape_ascii().to_string(), str::to_owned))]
@@ -74,6 +80,10 @@ fn shown(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn of(value: Option<&[u8]>) -> Fields {
+        super::of(value, false)
+    }
 
     #[test]
     fn a_change_names_the_fields_that_differ() {

@@ -50,6 +50,8 @@ struct Write {
     keys: Box<[Text]>,
     sent: Duration,
     has_failed: bool,
+    /// The revision that the write has created, once it is known.
+    revision: Option<i64>,
 }
 
 impl StoreLog {
@@ -75,7 +77,14 @@ impl StoreLog {
                 let sent = self.time.now();
                 writes.retain(|write| write.sent + UNANSWERED_TIME > sent);
                 let machine = machine.clone();
-                writes.push(Write { machine, number: *number, keys: keys.clone(), sent, has_failed: false });
+                writes.push(Write {
+                    machine,
+                    number: *number,
+                    keys: keys.clone(),
+                    sent,
+                    has_failed: false,
+                    revision: None,
+                });
             }
             ProgramEvent::Answer { number, .. } => writes.retain(|write| !is_it(write, number)),
             ProgramEvent::CallFailed { number, .. } => {
@@ -141,6 +150,7 @@ impl State {
     fn change(&mut self, record: &Record) -> Option<Arc<Change>> {
         let key = String::from_utf8_lossy(record.key());
         let value = (!record.is_tombstone()).then(|| record.value());
+        let is_read_whole = self.checks.iter().any(|check| check.reads_value_of(&key));
         let (key, name, fields, is_volatile): (Text, _, _, _) = match &self.kubelet {
             Some(kubelet) if Object::is_key(&key) => {
                 let object = Object::read(&key, value)?;
@@ -152,7 +162,12 @@ impl State {
                     object.is_volatile(),
                 )
             }
-            _ => (key.as_ref().into(), without_random_words(&key), fields::of(value), key == COMPACTION_KEY),
+            _ => (
+                key.as_ref().into(),
+                without_random_words(&key),
+                fields::of(value, is_read_whole),
+                key == COMPACTION_KEY,
+            ),
         };
         let before = self.live.remove(&key);
         let kind = match (value, &before) {
@@ -165,7 +180,7 @@ impl State {
             _ if self.kubelet.is_some() => String::new(),
             _ => fields::summary(&fields),
         };
-        let writer = self.writer_of(&key);
+        let writer = self.writer_of(&key, record.modified().0);
         let lease = record.lease().0;
         if let Some((machine, _)) = writer.as_ref().filter(|_| lease != 0) {
             self.owners.entry(lease).or_insert(machine.clone());
@@ -182,17 +197,19 @@ impl State {
 
     /// Finds the write that has changed this key. A write in progress is more likely than one that has failed, and a
     /// write of the key itself is more likely than a write of its prefix.
-    fn writer_of(&mut self, key: &str) -> Option<(Text, u64)> {
+    fn writer_of(&mut self, key: &str, revision: i64) -> Option<(Text, u64)> {
         let likelihood = |write: &Write| {
             let longest = write.keys.iter().filter(|own| key.starts_with(&***own)).map(|own| own.len()).max()?;
-            Some((!write.has_failed, longest))
+            let is_possible = !write.has_failed || write.revision.is_none_or(|own| own == revision);
+            is_possible.then_some((!write.has_failed, longest))
         };
         let highest = self.writes.iter().filter_map(likelihood).max()?;
-        let mut candidates = self.writes.iter().rev().filter(|write| likelihood(write) == Some(highest));
-        let Write { machine, number, .. } = candidates.next()?;
-        let writer = candidates.all(|other| other.machine == *machine).then(|| (machine.clone(), *number));
-        // A write that has failed explains one change at most.
-        self.writes.retain(|write| !write.has_failed || writer != Some((write.machine.clone(), write.number)));
-        writer
+        let mut candidates = self.writes.iter_mut().rev().filter(|write| likelihood(write) == Some(highest));
+        let write = candidates.next()?;
+        if candidates.any(|other| other.machine != write.machine) {
+            return None;
+        }
+        write.revision = Some(revision);
+        Some((write.machine.clone(), write.number))
     }
 }

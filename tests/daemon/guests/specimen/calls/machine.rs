@@ -109,7 +109,7 @@ fn permissions() {
     must!(SYS_creat, c"secret", 0);
     let secret = must!(SYS_open, c"secret", O_RDWR);
     must!(SYS_setresuid, -1, USER, -1);
-    assert_eq!(-call!(SYS_open, c"secret", O_RDONLY), EACCES.into());
+    assert_eq!(-call!(SYS_open, c"secret", O_RDONLY), i64::from(EACCES));
     must!(SYS_access, c"secret", R_OK);
     must!(SYS_setresuid, -1, 0, -1);
     let pid = child(|| {

@@ -108,17 +108,17 @@ fn extended_attributes() {
     ];
     for (file, [set, get, list, remove]) in families {
         let replaced = call!(set, file, name, "abc", 3, XATTR_REPLACE);
-        if -replaced == EOPNOTSUPP.into() {
+        if -replaced == i64::from(EOPNOTSUPP) {
             return;
         }
-        assert_eq!(-replaced, ENODATA.into());
+        assert_eq!(-replaced, i64::from(ENODATA));
         must!(set, file, name, "abc", 3, 0);
-        assert_eq!(-call!(set, file, name, "x", 1, XATTR_CREATE), EEXIST.into());
+        assert_eq!(-call!(set, file, name, "x", 1, XATTR_CREATE), i64::from(EEXIST));
         assert_eq!(call!(get, file, name, 0, 0), 3);
-        assert_eq!(-call!(get, file, name, &mut 0, 1), ERANGE.into());
+        assert_eq!(-call!(get, file, name, &mut 0, 1), i64::from(ERANGE));
         assert_eq!(text(|buffer| call!(get, file, name, buffer, 256)).unwrap(), "abc");
         assert!(text(|buffer| call!(list, file, buffer, 256)).unwrap().contains("user.a\0"));
         must!(remove, file, name);
-        assert_eq!(-call!(remove, file, name), ENODATA.into());
+        assert_eq!(-call!(remove, file, name), i64::from(ENODATA));
     }
 }
