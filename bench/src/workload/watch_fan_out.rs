@@ -1,4 +1,4 @@
-//! Puts one key that many clients watch, and waits until each of them has the event.
+//! Each call puts a key under a prefix that all clients watch, and waits until every client has received the event.
 use detcd_node::proto::etcdserverpb::PutRequest;
 use tonic::Status;
 

@@ -1,5 +1,5 @@
-//! Stands in for the scheduler, the kubelet of one node, and a provisioner of volumes. No container runs: only the
-//! objects say that it does.
+//! Stands in for the scheduler, the kubelet of one node, and a provisioner of volumes. No container runs and no
+//! PersistentVolume exists. Only the pods and the volume claims are updated.
 //!
 //! The kubelet reads the objects directly from the store, so it is never behind. It writes through the API.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -32,16 +32,23 @@ pub struct PodTimes {
 #[derive(Clone)]
 pub struct Kubelet {
     times: PodTimes,
-    /// The pods and the volume claims by their keys, each with the time at which it has entered its stage.
-    objects: Arc<Mutex<BTreeMap<String, (Object, Duration)>>>,
+    /// The pods and the volume claims by their keys.
+    objects: Arc<Mutex<BTreeMap<String, Tracked>>>,
 }
 
-/// What an object is waiting for.
+struct Tracked {
+    object: Object,
+    stage_entered_at: Duration,
+    /// The last two bytes of a pod's IP address. No two objects have the same.
+    host: u16,
+}
+
+/// The stage that a pod or a volume claim has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Unscheduled,
     Starting,
-    Finishing,
+    RunningToCompletion,
     Stopping,
     WithoutVolume,
     /// A claim is not yet bound, or has asked for another size.
@@ -58,9 +65,10 @@ impl Kubelet {
         let mut objects = self.objects.lock();
         let before = objects.remove(&object.key);
         if !object.value.is_null() && matches!(object.resource(), "pods" | "persistentvolumeclaims") {
-            let same = before.filter(|(before, _)| stage(before) == stage(object));
-            let since = same.map_or(SimTime::current().now(), |(_, since)| since);
-            objects.insert(object.key.clone(), (object.clone(), since));
+            let host = before.as_ref().map_or_else(|| free_host(&object.key, &objects), |before| before.host);
+            let same = before.filter(|before| stage(&before.object) == stage(object));
+            let stage_entered_at = same.map_or(SimTime::current().now(), |before| before.stage_entered_at);
+            objects.insert(object.key.clone(), Tracked { object: object.clone(), stage_entered_at, host });
         }
     }
 
@@ -106,8 +114,7 @@ impl Kubelet {
             let keys: Vec<_> = self.objects.lock().keys().cloned().collect();
             for key in keys {
                 let now = SimTime::current().now();
-                let call =
-                    self.objects.lock().get(&key).and_then(|(it, since)| next_call(it, now - *since, self.times));
+                let call = self.objects.lock().get(&key).and_then(|tracked| next_call(tracked, now, self.times));
                 if let Some(call) = call {
                     client.call(&call).await; // If the call fails, the object stays in its stage until the next tick.
                 }
@@ -116,16 +123,23 @@ impl Kubelet {
     }
 }
 
+/// Derives an address from the key, so that a pod has the same one with and without faults.
+fn free_host(key: &str, objects: &BTreeMap<String, Tracked>) -> u16 {
+    let first = Seed(0).child(key, 0).0 as u16;
+    let mut hosts = (0..=u16::MAX).map(|offset| first.wrapping_add(offset));
+    hosts.find(|host| objects.values().all(|other| other.host != *host)).unwrap_or(first)
+}
+
 fn stage(object: &Object) -> Stage {
     let [metadata, spec, status] = ["metadata", "spec", "status"].map(|part| &object.value[part]);
-    let is_deleted = !metadata["deletionTimestamp"].is_null();
+    let is_being_deleted = !metadata["deletionTimestamp"].is_null();
     match object.resource() {
-        "pods" if is_deleted && metadata["deletionGracePeriodSeconds"] != 0 => Stage::Stopping,
-        _ if is_deleted => Stage::Settled,
+        "pods" if is_being_deleted && metadata["deletionGracePeriodSeconds"] != 0 => Stage::Stopping,
+        _ if is_being_deleted => Stage::Settled,
         "pods" if !spec["schedulingGates"].is_null() => Stage::Settled,
         "pods" if spec["nodeName"].is_null() => Stage::Unscheduled,
         "pods" if status["phase"] == "Pending" => Stage::Starting,
-        "pods" if status["phase"] == "Running" && spec["restartPolicy"] != "Always" => Stage::Finishing,
+        "pods" if status["phase"] == "Running" && spec["restartPolicy"] != "Always" => Stage::RunningToCompletion,
         "pods" => Stage::Settled,
         _ if spec["volumeName"].is_null() => Stage::WithoutVolume,
         _ if status["capacity"]["storage"] != spec["resources"]["requests"]["storage"] => Stage::Provisioning,
@@ -133,8 +147,9 @@ fn stage(object: &Object) -> Stage {
     }
 }
 
-/// Returns the call that moves an object to its next stage, if it has `waited` long enough.
-fn next_call(object: &Object, waited: Duration, times: PodTimes) -> Option<Call> {
+/// Returns the call that moves an object to its next stage, if it has waited long enough.
+fn next_call(Tracked { object, stage_entered_at, host }: &Tracked, now: Duration, times: PodTimes) -> Option<Call> {
+    let waited = now - *stage_entered_at;
     let [metadata, spec] = ["metadata", "spec"].map(|part| &object.value[part]);
     let (namespace, name) = metadata["namespace"].as_str().zip(metadata["name"].as_str())?;
     // The uid keeps a call from hitting a new object with the same name.
@@ -142,8 +157,8 @@ fn next_call(object: &Object, waited: Duration, times: PodTimes) -> Option<Call>
     let status = |status: Value| (Method::PATCH, "/status", json!({ "metadata": identity, "status": status }));
     let (method, subresource, body) = match stage(object) {
         Stage::Unscheduled => (Method::POST, "/binding", json!({ "metadata": identity, "target": { "name": NODE } })),
-        Stage::Starting if waited >= times.start => status(pod_status(object, true)),
-        Stage::Finishing if waited >= times.run => status(pod_status(object, false)),
+        Stage::Starting if waited >= times.start => status(pod_status(object, *host, true)),
+        Stage::RunningToCompletion if waited >= times.run => status(pod_status(object, *host, false)),
         Stage::Stopping if waited >= times.start => {
             (Method::DELETE, "", json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": metadata["uid"] } }))
         }
@@ -162,27 +177,27 @@ fn next_call(object: &Object, waited: Duration, times: PodTimes) -> Option<Call>
 }
 
 /// Returns the status of a pod that runs, or that has succeeded.
-fn pod_status(pod: &Object, runs: bool) -> Value {
-    let since = &pod.value["metadata"]["creationTimestamp"];
+fn pod_status(pod: &Object, host: u16, runs: bool) -> Value {
+    let created_at = &pod.value["metadata"]["creationTimestamp"];
     let is_ready = if runs { "True" } else { "False" };
     let conditions =
         [("PodScheduled", "True"), ("Initialized", "True"), ("ContainersReady", is_ready), ("Ready", is_ready)];
     let conditions =
-        conditions.map(|(kind, status)| json!({ "type": kind, "status": status, "lastTransitionTime": since }));
+        conditions.map(|(kind, status)| json!({ "type": kind, "status": status, "lastTransitionTime": created_at }));
     let state = match runs {
-        true => json!({ "running": { "startedAt": since } }),
+        true => json!({ "running": { "startedAt": created_at } }),
         false => json!({ "terminated": { "exitCode": 0, "reason": "Completed" } }),
     };
     let containers = pod.value["spec"]["containers"].as_array().into_iter().flatten().map(|container| {
         json!({ "name": container["name"], "image": container["image"], "ready": runs, "started": runs, "state": state })
     });
-    let [.., high, low] = Seed(0).child(&pod.key, 0).0.to_le_bytes();
+    let [high, low] = host.to_be_bytes();
     json!({
         "phase": if runs { "Running" } else { "Succeeded" },
         "conditions": conditions.to_vec(),
         "containerStatuses": containers.collect::<Value>(),
         "podIP": format!("10.244.{high}.{low}"),
-        "startTime": since,
+        "startTime": created_at,
     })
 }
 
@@ -191,13 +206,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_pod_does_not_get_an_address_that_is_taken() {
+        let mut objects = BTreeMap::new();
+        let host = free_host("pods/a/b", &objects);
+        let object = Object { key: "pods/a/c".into(), value: Value::Null };
+        objects.insert(object.key.clone(), Tracked { object, stage_entered_at: Duration::ZERO, host });
+        assert_ne!(free_host("pods/a/b", &objects), host);
+    }
+
+    #[test]
     fn a_pod_is_bound_and_runs_and_ends_at_its_times() {
         let times = PodTimes { start: Duration::from_secs(1), run: Duration::from_secs(5) };
         let mut pod = Object {
             key: "pods/a/b".into(),
             value: json!({ "metadata": { "namespace": "a", "name": "b" }, "status": { "phase": "Pending" } }),
         };
-        let call = |pod: &Object, seconds| next_call(pod, Duration::from_secs(seconds), times);
+        let call = |pod: &Object, seconds| {
+            let tracked = Tracked { object: pod.clone(), stage_entered_at: Duration::ZERO, host: 1 };
+            next_call(&tracked, Duration::from_secs(seconds), times)
+        };
         assert_eq!(call(&pod, 0).unwrap().path, "/api/v1/namespaces/a/pods/b/binding");
         pod.value["spec"] = json!({ "nodeName": NODE, "restartPolicy": "Never" });
         for (seconds, phase) in [(1, "Running"), (5, "Succeeded")] {

@@ -68,7 +68,8 @@ pub fn api_server(binaries: &Binaries, flags: &[String]) -> Launch {
         &format!("--service-account-issuer=https://{HOST}"),
         &format!("--service-account-key-file={SIGNING_KEY}"),
         &format!("--service-account-signing-key-file={SIGNING_KEY}"),
-        // As in envtest, a pod needs no service account. The plugin would also give each pod a volume with a random name.
+        // As in envtest, a pod needs no service account. The plugin would also give each pod a volume with a random
+        // name.
         "--disable-admission-plugins=ServiceAccount",
         "--enable-priority-and-fairness=false",
     ];

@@ -117,11 +117,7 @@ pub fn main(args: &Args) -> u8 {
         return usage_error(error);
     }
     if args.dry_run {
-        if plan.scenario.swarm {
-            println!("{}", plan.scenario.text);
-        }
-        let schedule = Schedule::new(&plan.scenario, Seed(plan.seed)).to_string();
-        print!("{}", if schedule.is_empty() { "no faults\n" } else { &schedule });
+        print_schedule(&plan);
         return 0;
     }
     let mut exports = match open_exports(args) {
@@ -169,6 +165,14 @@ pub fn main(args: &Args) -> u8 {
     }
     std::mem::forget(run); // The process is about to exit, so freeing the memory piece by piece would only take time.
     code
+}
+
+fn print_schedule(plan: &Plan) {
+    if plan.scenario.swarm {
+        println!("{}", plan.scenario.text);
+    }
+    let schedule = Schedule::new(&plan.scenario, Seed(plan.seed)).to_string();
+    print!("{}", if schedule.is_empty() { "no faults\n" } else { &schedule });
 }
 
 /// Lists the faults of a search, and returns the exit code. Returns `None` if the scenario has no search.

@@ -13,7 +13,7 @@ fn key_check(kind: &str, fields: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_program_that_sleeps_through_every_fault_proves_nothing() {
     let run = |last_step| {
         let program = program("a", &["etcd put k 1", "print @detcd enter x", last_step]);
@@ -24,7 +24,7 @@ fn a_program_that_sleeps_through_every_fault_proves_nothing() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn two_writers_cannot_share_a_token_and_two_threads_cannot_share_a_lock() {
     let writers = Scenario::of_steps(&["print @detcd write r 9", "idle"], "count = 2");
     writers.run().expect(1, &["writes with token 9, which a-"]);
@@ -37,7 +37,7 @@ fn two_writers_cannot_share_a_token_and_two_threads_cannot_share_a_lock() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_last_line_without_a_newline_is_checked() {
     let never = "[[checks]]\nkind = 'never'\nline = 'wrong'\n";
     let steps = ["print fine", "print-without-newline wrong", "idle"];
@@ -47,7 +47,7 @@ fn a_last_line_without_a_newline_is_checked() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_retry_every_millisecond_fails_the_run() {
     let run = |put, more: &str| {
         let more = format!("on_exit = 'done'\n{more}{}", fault("kind = 'kill'\non = 'n1'"));
@@ -59,7 +59,7 @@ fn a_retry_every_millisecond_fails_the_run() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_fault_at_a_deletion_lets_other_writes_pass() {
     let steps =
         ["etcd idle-if-any k/", "etcd put k/1 a", "etcd put k/2 a", "etcd delete k/1", "etcd put k/3 a", "idle"];
@@ -68,7 +68,7 @@ fn a_fault_at_a_deletion_lets_other_writes_pass() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_kill_before_a_write_prevents_it_and_a_kill_after_it_does_not() {
     let steps = ["etcd idle-if-any k/", "etcd put k/1 a", "etcd put other a", "etcd put k/2 a", "print done", "idle"];
     for (when, count) in [("before write 2 to k/", 1), ("after write 2 to k/", 2), ("after write", 1)] {
@@ -79,7 +79,7 @@ fn a_kill_before_a_write_prevents_it_and_a_kill_after_it_does_not() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_write_that_a_pause_has_delayed_overwrites_a_later_one() {
     let later = program("b", &["sleep 1000", "etcd put k new", "idle"]);
     let more = later + &at_write("pause", "before write to k") + &key_check("finally", "key = 'k', value = '^new$'");
@@ -88,7 +88,7 @@ fn a_write_that_a_pause_has_delayed_overwrites_a_later_one() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_lost_answer_makes_a_program_repeat_a_write_that_was_executed() {
     let check = key_check("always", "key = 'items/', count_max = 1");
     for when in ["before write", "after write"] {
@@ -98,7 +98,7 @@ fn a_lost_answer_makes_a_program_repeat_a_write_that_was_executed() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_check_of_keys_that_never_exist_proves_nothing() {
     let misspelled = key_check("always", "key = 'leader/', count_max = 1");
     Scenario::of_steps(&["etcd put leaders/a a", "idle"], &misspelled).run().expect(2, &["no key begins with leader/"]);
@@ -106,7 +106,7 @@ fn a_check_of_keys_that_never_exist_proves_nothing() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_held_watch_gets_all_its_events_later() {
     let writer = program("b", &["sleep 2750", "etcd put k/1 a", "sleep 500", "etcd put k/2 a", "idle"]);
     let arrivals = |fields: &str| {
@@ -122,7 +122,7 @@ fn a_held_watch_gets_all_its_events_later() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn the_report_says_whose_lease_has_expired() {
     let expire = "[[faults]]\nkind = 'expire_lease'\non = 'a'\nat_ms = [4_000]\nduration_ms = 5_000\n";
     let more = expire.to_owned() + &key_check("always", "key = 'services/', count_min = 1");
@@ -131,7 +131,7 @@ fn the_report_says_whose_lease_has_expired() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn simulated_clients_write_beside_programs() {
     let call =
         "calls = [{ at_us = 4_000_000, client = 0, call = 1, node = 2, request.put = { key = 'k/1', value = 'a' } }]";
@@ -141,7 +141,7 @@ fn simulated_clients_write_beside_programs() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn the_assertions_of_antithesis_are_checks() {
     let scenario = |steps: &[&str]| Scenario::of_steps(&[steps, &["idle"]].concat(), "");
     scenario(&["assert always true false"]).run().expect(1, &["a violates its assertion: it is always so"]);
@@ -153,7 +153,7 @@ fn the_assertions_of_antithesis_are_checks() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_harmless_refusal_excuses_no_failure() {
     let run = |more| Scenario::of_steps(&["unknown-call", "exit 3"], more).run();
     run("").expect(2, &["harmless_refusals"]);
@@ -161,7 +161,7 @@ fn a_harmless_refusal_excuses_no_failure() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn mistakes_in_faults_and_checks_are_named() {
     for (more, error) in [
         (fault("kind = 'hold_watch'"), "expected the name of one"),

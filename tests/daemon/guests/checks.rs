@@ -30,6 +30,7 @@ fn each_mark_can_fail_a_run_and_can_hold() {
     check("apply orders no.1", "apply orders no.1", Some("orders: b applies no.1 again"));
     check("apply orders no.1", "apply orders no.2", None);
     check("note the sum is 3", "fail it is 4", Some("a the sum is 3"));
+    check("note the sum is 3", "fail it is 4", Some("b says: it is 4"));
 }
 
 #[test]

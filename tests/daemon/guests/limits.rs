@@ -168,7 +168,6 @@ fn mistakes_in_programs_are_named_before_the_run() {
     check(&format!("{a}{a}"), "another program has the name \"a\"");
     check(&program("leader", &[]), "this name is reserved");
     check(&program("My Worker", &[]), "expected a host name");
-    check(&format!("workload.clients = 2\n{a}"), "programs replace the simulator's own clients");
     check(&format!("world = 'fast'\n{a}"), "the fast world does not have programs");
     check(&format!("{a}user = 'postgres'"), "guest, root");
     check(&fault("kind = 'kill'\non = 'n1'\nprocess = 'x'"), "a member is a single process");

@@ -1,11 +1,12 @@
-//! A sweep finds a program's bug although the scenario has neither faults nor checks, and holds once it is fixed.
+//! With a `[search]` table, a sweep finds bugs in a scenario that lists no faults or checks. The same sweep passes for
+//! a correct program.
 use super::{Report, Scenario};
 
-fn searched(steps: &[&str], more: &str) -> Scenario {
+fn with_search(steps: &[&str], more: &str) -> Scenario {
     Scenario::of_steps(&[steps, &["idle"]].concat(), &format!("[search]\n{more}"))
 }
 
-/// Tries each fault of the search, and two mixtures.
+/// Tries each fault of the search, and two mixtures. The list has one line for each fault, and a closing line.
 fn sweep(scenario: &Scenario) -> Report {
     let list = scenario.sim(&["run", "in/scenario.toml", "--dry-run"]);
     let seeds = format!("1..{}", list.expect(0, &["inject mixtures"]).text.lines().count() + 1);
@@ -13,9 +14,9 @@ fn sweep(scenario: &Scenario) -> Report {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_kill_between_two_writes_is_found_and_has_an_ordinary_repro_file() {
-    let scenario = searched(&["etcd idle-if-any db/", "etcd put db/server a", "etcd put db/client a"], "");
+    let scenario = with_search(&["etcd idle-if-any db/", "etcd put db/server a", "etcd put db/client a"], "");
     let list = scenario.sim(&["run", "in/scenario.toml", "--dry-run"]);
     list.expect(0, &["   1  kill on a after write to db/server"]);
     let part = scenario.sim(&["sweep", "in/scenario.toml", "--seeds", "1..2", "--results", "results"]);
@@ -26,23 +27,24 @@ fn a_kill_between_two_writes_is_found_and_has_an_ordinary_repro_file() {
 }
 
 #[test]
-#[cfg_attr(any(quick, no_guests), ignore = "takes long: run cargo xtask test")]
-fn a_program_whose_writes_can_be_repeated_holds() {
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
+fn a_program_with_idempotent_writes_passes() {
     let steps = ["etcd put busy a", "etcd put db/server a", "etcd delete busy", "etcd count progress"];
-    sweep(&searched(&steps, "")).expect(0, &["0 violated, 0 undecided", "and 2 mixtures"]);
+    sweep(&with_search(&steps, "")).expect(0, &["0 violated, 0 undecided", "and 2 mixtures"]);
 }
 
 #[test]
-#[cfg_attr(any(quick, no_guests), ignore = "takes long: run cargo xtask test")]
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn a_key_that_a_retry_creates_again_is_found_unless_it_is_ignored() {
     let skip = "skip = ['kill']\n";
-    sweep(&searched(&["etcd append items/"], skip)).expect(1, &["items/1 is created too often, once, but never"]);
+    sweep(&with_search(&["etcd append items/"], skip))
+        .expect(1, &["items/1 is created too often, once in this run and never"]);
     let ignore = format!("{skip}[compare]\nignore = ['items/']");
-    sweep(&searched(&["etcd put other a", "etcd append items/"], &ignore)).expect(0, &[]);
+    sweep(&with_search(&["etcd put other a", "etcd append items/"], &ignore)).expect(0, &[]);
 }
 
 #[test]
-#[cfg_attr(any(quick, no_guests), ignore = "takes long: run cargo xtask test")]
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn a_registration_and_a_watch_must_come_back() {
     let scenario = |step| Scenario::new(&format!("run_ms = 14_000\n{}[search]", super::program("a", &[step, "idle"])));
     sweep(&scenario("etcd register services/ once")).expect(1, &["services/* is missing at the end"]);
@@ -52,8 +54,8 @@ fn a_registration_and_a_watch_must_come_back() {
 }
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs ptrace on x86-64")]
-fn a_search_without_places_or_with_a_failure_does_not_hold() {
-    searched(&["print a"], "").run().expect(2, &["the search has found no place for a fault"]);
-    searched(&["etcd put k a", "print @detcd fail at once"], "").run().expect(1, &["a says: at once"]);
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_search_needs_a_place_for_a_fault_and_a_passing_run_without_faults() {
+    with_search(&["print a"], "").run().expect(2, &["the search has found no place for a fault"]);
+    with_search(&["etcd put k a", "print @detcd fail at once"], "").run().expect(1, &["a says: at once"]);
 }

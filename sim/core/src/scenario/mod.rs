@@ -14,12 +14,10 @@ mod cluster;
 mod expect;
 mod fault_entry;
 mod file;
-mod lacking;
 mod limits;
 mod network;
 mod programs;
 pub mod schedule;
-mod search;
 mod swarm;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -40,8 +38,7 @@ pub use self::{
     fault_entry::{Cue, FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
-    programs::ProgramList,
-    search::Search,
+    programs::{ProgramList, Search},
     world::World,
 };
 use crate::{
@@ -408,7 +405,7 @@ impl Scenario {
             expect,
             bounds,
         };
-        lacking::check(&scenario, fields);
+        world::lacking::check(&scenario, fields);
         scenario
     }
 }

@@ -1,7 +1,8 @@
 //! Sums up what the programs have achieved in a run: the history of each key, and what the programs still do at the
 //! end.
 //!
-//! The *late phase* is the second half of the recovery phase. By then a correct program works as it does without faults.
+//! The *late phase* is the second half of the recovery phase. By then a correct program works as it does without
+//! faults.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
@@ -54,6 +55,8 @@ pub(super) struct Work {
     pub lasting_watches: BTreeSet<String>,
     /// The watches that are open at some time in the late phase.
     pub late_watches: BTreeSet<String>,
+    /// The watches that have been opened since the program's last restart. `None` if it has not restarted.
+    pub watches_since_restart: Option<BTreeSet<String>>,
 }
 
 /// Counts how often something happens in each half of the late phase.
@@ -131,7 +134,11 @@ impl<'a> Reader<'a> {
             Event::Changed { change, .. } if !change.is_volatile => self.changed(at.0, change, half),
             Event::Program { program: machine, what } => {
                 if let Some(program) = machines.get(&**machine) {
-                    self.outcome.has_restarts |= *what == ProgramEvent::Started && !self.started.insert(machine);
+                    if *what == ProgramEvent::Started && !self.started.insert(machine) {
+                        self.outcome.has_restarts = true;
+                        let work = self.outcome.programs.entry(program.clone()).or_default();
+                        work.watches_since_restart = Some(BTreeSet::new());
+                    }
                     self.acted(program, what, half);
                 }
             }
@@ -147,6 +154,9 @@ impl<'a> Reader<'a> {
             ProgramEvent::Watching { key } => {
                 let key = without_random_words(key);
                 work.late_watches.extend(half.map(|_| key.clone()));
+                if let Some(watches) = &mut work.watches_since_restart {
+                    watches.insert(key.clone());
+                }
                 *self.watches.entry((program, key)).or_default() += 1;
             }
             ProgramEvent::WatchEnded { key, .. } => {

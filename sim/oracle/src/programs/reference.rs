@@ -8,6 +8,7 @@
 //! - It creates keys with a lease again, and they have other values, because another copy has become the leader.
 //! - An object has further fields, such as the time of a retry. But no list may have further items.
 //! - After a restart, it creates and deletes temporary keys again.
+//! - After a restart, it does not open a watch that it opens only on demand, as controller-runtime does.
 use std::collections::BTreeSet;
 
 use detcd_history::{Nanos, family_of};
@@ -192,7 +193,8 @@ impl Comparison<'_> {
             self.expect(own.answers.total() > 0, Some(program), None, text);
         }
         for key in first.lasting_watches.intersection(&second.lasting_watches) {
-            if !self.is_ignored(key, None) {
+            let is_needed = own.watches_since_restart.as_ref().is_none_or(|watches| watches.contains(key));
+            if is_needed && !self.is_ignored(key, None) {
                 let text = format!("{program} no longer watches {key}, but it still does without faults");
                 self.expect(own.late_watches.contains(key), Some(program), Some(key), text);
             }
@@ -234,7 +236,8 @@ fn entries_of<'a>(outcome: &'a Outcome, folder: &str) -> BTreeSet<&'a str> {
 fn repetition([first, second]: [&KeyHistory; 2], own: &KeyHistory) -> Option<(u64, String)> {
     let surplus = |verb: &str, of: fn(&KeyHistory) -> &Vec<u64>| {
         let usual = of(first).len().max(of(second).len());
-        let text = format!("is {verb} too often, {}, but {} without faults", times(of(own).len()), times(usual));
+        let text =
+            format!("is {verb} too often, {} in this run and {} without faults", times(of(own).len()), times(usual));
         of(own).get(usual).map(|at| (*at, text))
     };
     [surplus("created", |it| &it.creations), surplus("deleted", |it| &it.deletions)].into_iter().flatten().min()

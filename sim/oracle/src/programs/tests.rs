@@ -126,6 +126,8 @@ fn watches_come_back_and_calls_calm_down() {
     check("1 watch k", "1 watch k, 5 unwatch k, 25 watch k", "");
     check("1 watch k", "1 watch k, 5 unwatch k", "a no longer watches k");
     check("1 watch k, 35 unwatch k", "1 start", "");
+    check("1 watch k", "0 start, 1 watch k, 5 unwatch k, 6 start", "");
+    check("1 watch k", "0 start, 2 start, 3 watch k, 5 unwatch k", "a no longer watches k");
     check("35 call", &["35 call"; 110].join(", "), "");
     check("35 call", &["35 call"; 111].join(", "), "a does not calm down");
 }

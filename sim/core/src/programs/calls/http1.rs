@@ -118,7 +118,12 @@ fn read_request(bytes: &[u8], api: Api) -> Option<Status<(Text, Access)>> {
     let (method, target) = request.method.zip(request.path)?;
     let (description, access) = match api {
         Api::Kubernetes => detcd_kubernetes::read_request(method, target, &body),
-        Api::Etcd => (format!("{method} {target}"), access_of_json(target, &body).unwrap_or(Access::Other)),
+        Api::Etcd => match access_of_json(target, &body).unwrap_or(Access::Other) {
+            Access::Write(keys) if target.contains("/kv/deleterange") => {
+                (format!("delete {}", keys[0]), Access::Write(keys))
+            }
+            access => (format!("{method} {target}"), access),
+        },
     };
     Some(Status::Complete((shorten(&description), access)))
 }

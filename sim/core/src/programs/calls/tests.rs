@@ -1,4 +1,4 @@
-//! No bytes can make the parsers panic, and they pass every byte on.
+//! Damaged input does not make the parsers panic, and the HTTP/1 parser forwards it unchanged.
 use detcd_node::net::http2::frames::{DATA, END_HEADERS, HEADERS, Head, PREFACE};
 use detcd_oracle::checkers::Checkers;
 use detcd_world::{executor::Executor, seed::Seed};
@@ -53,7 +53,7 @@ fn damaged_http_1_passes_unchanged() {
 }
 
 #[test]
-fn damaged_grpc_makes_no_panic() {
+fn damaged_grpc_does_not_cause_a_panic() {
     let frame = |kind, flags, payload: &[u8]| {
         [&Head { payload_bytes: payload.len(), kind, flags, stream: 1 }.to_bytes(), payload].concat()
     };
@@ -72,19 +72,4 @@ fn damaged_grpc_makes_no_panic() {
         }
         assert!(watches > 300, "{watches}");
     });
-}
-
-#[test]
-fn a_trigger_is_printed_as_it_was_read() {
-    for text in
-        ["before write", "after write 2", "after write 3 to a key to b", "before delete 2 of a to b", "after create"]
-    {
-        assert_eq!(WriteTrigger::parse(text, "a").unwrap().unwrap().to_string(), text);
-    }
-    assert!(
-        ["write", "after write 0", "after write 1 2", "after delete to a", "at create"]
-            .iter()
-            .all(|text| WriteTrigger::parse(text, "a").unwrap().is_err())
-    );
-    assert!(WriteTrigger::parse("after fsync", "a").is_none());
 }

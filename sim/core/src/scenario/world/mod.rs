@@ -1,4 +1,6 @@
 //! The world in which a scenario runs.
+pub(super) mod lacking;
+
 use crate::fields::Fields;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

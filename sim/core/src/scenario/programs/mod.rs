@@ -1,10 +1,12 @@
 //! The programs of a scenario, and the further rules for a scenario that has programs.
+mod search;
+
 use std::path::{Path, PathBuf};
 
 use detcd_kubernetes::KUBECONFIG;
 use detcd_oracle::programs::{KeyCheck, Machines};
 
-use super::search::{Compare, Search};
+pub use self::search::{Compare, Search};
 use crate::{
     fields::Fields,
     monitor::target::TARGETS,
