@@ -46,6 +46,8 @@ fn notes(totals: &Totals) -> Vec<(&'static str, String)> {
     for (name, scenario) in &totals.scenarios {
         let name = if totals.scenarios.len() > 1 { format!("{name}: ") } else { String::new() };
         notes.extend(scenario.searched.iter().map(|searched| ("search", format!("{name}{searched}"))));
+        notes
+            .extend(scenario.skipped.iter().map(|keys| ("skipped", format!("{name}the comparison leaves out {keys}"))));
         notes.extend(scenario.doubts().into_iter().map(|doubt| ("UNDECIDED", format!("{name}{doubt}"))));
     }
     notes

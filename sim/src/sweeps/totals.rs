@@ -33,6 +33,8 @@ pub struct Scenario {
     /// The first run with each failure.
     pub failures: BTreeMap<(RunResult, Failure), Summary>,
     pub searched: Option<Searched>,
+    /// See [`Summary::skipped`].
+    pub skipped: Option<String>,
     /// The programs' assertions that some run must satisfy, and whether one has.
     assertions: BTreeMap<String, bool>,
 }
@@ -73,6 +75,7 @@ impl Totals {
         let scenario = self.scenarios.entry(summary.scenario.clone()).or_default();
         scenario.runs += 1;
         scenario.wall_ms += summary.wall_ms;
+        scenario.skipped = summary.skipped.clone().or(scenario.skipped.take());
         for (assertion, is_satisfied) in &summary.assertions {
             *scenario.assertions.entry(assertion.clone()).or_default() |= is_satisfied;
         }

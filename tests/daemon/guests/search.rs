@@ -23,7 +23,18 @@ fn a_kill_between_two_writes_is_found_and_has_an_ordinary_repro_file() {
     part.expect(1, &["db/client is missing at the end", "tried 2 of 13 single faults", "--seeds 3..13"]);
     let repro = scenario.sim(&["run", "results/saved/in-scenario-1/repro.toml"]);
     repro.expect(1, &["fails as it did", "a creates db/server", "kill/1 on a begins", "first differs from the runs"]);
-    scenario.sim(&["run", "in/scenario.toml", "--seed", "0"]).expect(0, &["faults    none"]);
+    scenario
+        .sim(&["run", "in/scenario.toml", "--seed", "0"])
+        .expect(0, &["faults    none", "writes    2 create a key"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_key_that_changes_too_late_to_be_compared_is_named() {
+    let scenario = with_search(&["etcd put early a", "sleep 10000", "etcd put late a"], "");
+    let skipped = "the comparison leaves out late, because of a change at 12.";
+    scenario.sim(&["run", "in/scenario.toml", "--seed", "0"]).expect(0, &[skipped]);
+    scenario.sim(&["sweep", "in/scenario.toml", "--seeds", "1..1", "--results", "results"]).expect(0, &[skipped]);
 }
 
 #[test]

@@ -94,6 +94,9 @@ pub struct Summary {
     /// Says which faults a search has chosen for this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Choice>,
+    /// Says which keys are left out of the comparison with the runs without faults, because they change too late.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<String>,
     /// The programs' assertions that some run must satisfy, and whether this run has.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assertions: BTreeMap<String, bool>,
@@ -144,6 +147,11 @@ impl Summary {
             faults: run.faults.clone(),
             met: faults_met(&plan.scenario, run),
             search: plan.choice,
+            skipped: plan
+                .reference
+                .iter()
+                .zip(&plan.scenario.programs.compare)
+                .find_map(|(reference, compare)| reference.unsettled(&compare.ignore)),
             assertions: assertions(run),
             checkers: rows,
             simulated_ms: run.simulated.as_millis() as u64,

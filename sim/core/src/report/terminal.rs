@@ -1,7 +1,7 @@
 //! The report on the terminal: the verdict of the run, the evidence for it, and its numbers.
 use std::{collections::BTreeMap, fmt::Write};
 
-use detcd_history::Text;
+use detcd_history::{ChangeKind, Event, Text};
 use detcd_oracle::{
     checkers::{OF_MEMBERS, Verdict},
     describe,
@@ -49,7 +49,7 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
             faults if faults.is_empty() => writeln!(out, "faults    none")?,
             faults => writeln!(out, "faults    {faults} took effect")?,
         }
-        write_met(out, summary)?;
+        write_programs(out, summary, plan, run)?;
         let checks: u64 = summary.checkers.iter().map(|row| row.checked).sum();
         let calls = summary.ops.acknowledged;
         writeln!(
@@ -63,6 +63,33 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
         writeln!(out, "repeated  a second run was the same")?;
     }
     writeln!(out, "{} {}", if summary.is_real { "try again" } else { "replay   " }, summary.replay())
+}
+
+/// Writes the lines that only a run with programs has.
+fn write_programs(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
+    if summary.search.is_some_and(|choice| choice.position == 0) {
+        write_changes(out, plan, run)?;
+    }
+    summary.skipped.iter().try_for_each(|skipped| writeln!(out, "skipped   the comparison leaves out {skipped}"))?;
+    write_met(out, summary)
+}
+
+/// Says how much the programs have changed in the store, which shows whether a new scenario makes them work at all.
+fn write_changes(out: &mut String, plan: &Plan, run: &Run) -> std::fmt::Result {
+    let machines = plan.scenario.programs.tested_machines();
+    let changes = run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Changed { change, .. } if !change.is_volatile => {
+            machines.contains_key(&*change.writer.as_ref()?.0).then_some((change.kind, stamped.at))
+        }
+        _ => None,
+    });
+    let Some((_, last)) = changes.clone().next_back() else { return writeln!(out, "writes    none") };
+    let [created, updated, deleted] = [ChangeKind::Created, ChangeKind::Updated, ChangeKind::Deleted]
+        .map(|kind| changes.clone().filter(|change| change.0 == kind).count());
+    writeln!(
+        out,
+        "writes    {created} create a key, {updated} update one and {deleted} delete one; the last is at {last}"
+    )
 }
 
 /// Says which faults the programs have met.
@@ -108,7 +135,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
         };
         writeln!(out, "fault     {name}{kind}: {planned} planned, {injected} injected, {effective} took effect{on}")?;
     }
-    write_met(out, summary)?;
+    write_programs(out, summary, plan, run)?;
     let ops = summary.ops;
     let (acknowledged, under_fault) = (ops.acknowledged, ops.under_fault);
     if plan.has_programs() {

@@ -66,6 +66,23 @@ impl Reference {
         (comparison.facts, comparison.differences)
     }
 
+    /// Says which keys are not compared because they change once more in the recovery phase. Keys that change all the
+    /// time are not meant, because no `run_ms` would be long enough for them.
+    pub fn unsettled(&self, ignored: &[String]) -> Option<String> {
+        let outcome = &self.0[0];
+        let is_endless = |name: &str| outcome.families[&family_of(name)].changes.is_regular();
+        let late = outcome.keys.iter().filter_map(|(name, history)| {
+            let fields = history.changed.iter().filter(|(field, _)| !is_ignored(ignored, name, Some(field)));
+            let times = fields.map(|(_, at)| at).chain(&history.creations).chain(&history.deletions);
+            let last = *times.max().filter(|last| Some(**last) >= outcome.recovery)?;
+            (!is_endless(name) && !is_ignored(ignored, name, None)).then_some((last, name))
+        });
+        let late: BTreeSet<_> = late.collect();
+        let (at, name) = late.last()?;
+        let others = if late.len() > 1 { format!(" and {} more", late.len() - 1) } else { String::new() };
+        Some(format!("{name}{others}, because of a change at {} without faults; raise run_ms", Nanos(*at)))
+    }
+
     /// Returns the first difference of a key. If the run has ended early, only what is overdue counts as missing.
     pub fn first_difference(&self, run: &Outcome, ignored: &[String]) -> Option<Difference> {
         let is_complete = run.recovery.is_some() && run.end + OVERDUE_NS >= self.0[0].end;
@@ -78,10 +95,7 @@ impl Reference {
 
 impl Comparison<'_> {
     fn is_ignored(&self, name: &str, field: Option<&str>) -> bool {
-        self.ignored.iter().any(|pattern| match pattern.split_once(' ') {
-            Some((keys, fields)) => begins_with(name, keys) && field.is_some_and(|it| begins_with(it, fields.trim())),
-            None => begins_with(name, pattern),
-        })
+        is_ignored(self.ignored, name, field)
     }
 
     /// Whether something has changed for the last time before the recovery phase, in both runs without faults.
@@ -224,6 +238,13 @@ impl Comparison<'_> {
             });
         }
     }
+}
+
+fn is_ignored(ignored: &[String], name: &str, field: Option<&str>) -> bool {
+    ignored.iter().any(|pattern| match pattern.split_once(' ') {
+        Some((keys, fields)) => begins_with(name, keys) && field.is_some_and(|it| begins_with(it, fields.trim())),
+        None => begins_with(name, pattern),
+    })
 }
 
 /// Returns the parts of the names between `folder` and the next slash.

@@ -49,24 +49,30 @@ impl ControlPlane {
             }
             self.log.note(KUBELET, "finds the control plane ready");
             executor::spawn(kubelet.run(client));
-            manager.iter().for_each(Guest::release);
-            self.take_steps(&steps).await;
+            self.take_steps(&steps, &manager).await;
         });
     }
 
-    async fn take_steps(&self, steps: &[Guest]) {
+    /// The controller manager starts after the first manifests. If a CustomResourceDefinition came later, its garbage
+    /// collector would learn of that resource only after 30 seconds.
+    async fn take_steps(&self, steps: &[Guest], manager: &[Guest]) {
+        let mut manager = manager.iter();
         let mut programs = self.programs.iter();
         for (step, guest) in self.options.steps.iter().zip(steps) {
+            if !step.is_setup() {
+                manager.by_ref().for_each(Guest::release);
+            }
             if let Some(at_ms) = step.at_ms {
                 programs.by_ref().for_each(Guest::release);
                 SimTime::current().sleep_until(Duration::from_millis(at_ms)).await;
             }
+            self.log.note(guest.name(), &format!("runs {}", step.describe()));
             guest.release();
             while !guest.is_done() {
                 executor::sleep(LOOK).await;
             }
         }
-        programs.for_each(Guest::release);
+        manager.chain(programs).for_each(Guest::release);
     }
 }
 

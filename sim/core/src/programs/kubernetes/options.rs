@@ -127,7 +127,7 @@ impl KubernetesOptions {
 impl Step {
     fn read(fields: &mut Fields, run_ms: u64) -> Step {
         let doc = "The step does not begin before this time, counted from the start of the run. The control plane is \
-                   ready after about five seconds.";
+                   ready after about three seconds.";
         let at_ms = fields.optional_number("at_ms", doc, 0..=DAY_MS, None);
         if at_ms.is_some_and(|at_ms| at_ms >= run_ms) {
             fields.wrong("at_ms", format!("expected less than run_ms = {run_ms}"));
@@ -151,6 +151,19 @@ impl Step {
             }
         };
         Step { at_ms, arguments, file }
+    }
+
+    /// Whether the step applies manifests as soon as it can.
+    pub(super) fn is_setup(&self) -> bool {
+        self.at_ms.is_none() && self.arguments.first().is_some_and(|command| command == "apply")
+    }
+
+    /// Returns a short form of the command, such as `kubectl apply database.yaml`.
+    pub(super) fn describe(&self) -> String {
+        match &self.file {
+            Some(file) => format!("kubectl {} {file}", self.arguments[0]),
+            None => format!("kubectl {}", self.arguments.join(" ")),
+        }
     }
 
     fn arguments(&self, folder: &Path) -> Result<Vec<String>, String> {
