@@ -64,6 +64,8 @@ def find(names: list[str], is_quick: bool, surveys: str) -> bool:
         if not done.stdout:
             sys.exit(f"{scenario} with seed {seed} has ended without a report:\n{done.stderr}")
         summary = json.loads(done.stdout)
+        if "search" not in summary:
+            sys.exit(f"{scenario} cannot be searched: {summary['why']}")
         spent = cpu_seconds() - begin
         why = "\n".join(summary["why"]) if summary["result"] == "violated" else ""
         for name in [name for name in missing if BUGS[name]["failure"] in why.partition("\n")[0]]:

@@ -19,7 +19,7 @@ use crate::{
         repetition::REPETITION,
         runner::{Ops, Plan, Run},
     },
-    programs::PROGRAMS,
+    programs::{MANAGER, PROGRAMS},
 };
 
 /// The most faults that the report lists as met.
@@ -76,7 +76,10 @@ fn write_programs(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -
 
 /// Says how much the programs have changed in the store, which shows whether a new scenario makes them work at all.
 fn write_changes(out: &mut String, plan: &Plan, run: &Run) -> std::fmt::Result {
-    let machines = plan.scenario.programs.tested_machines();
+    let mut machines = plan.scenario.programs.tested_machines();
+    if machines.len() > 1 {
+        machines.retain(|_, program| program != MANAGER);
+    }
     let changes = run.history.iter().filter_map(|stamped| match &stamped.event {
         Event::Changed { change, .. } if !change.is_volatile => {
             machines.contains_key(&*change.writer.as_ref()?.0).then_some((change.kind, stamped.at))

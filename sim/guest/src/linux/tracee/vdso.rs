@@ -22,15 +22,16 @@ use crate::linux::{
 pub const PAGE: u64 = 4096;
 pub const BASE: u64 = 0x7e00_0000_0000;
 pub const DATA: u64 = BASE + PAGE;
-/// The address of a counter: how many more Go `select` statements the thread may run before it is preempted.
-pub const SELECTS: u64 = DATA + 24;
+/// The address of a counter: how many more calls of the functions in `go.rs` the thread may make before it is
+/// preempted.
+pub const SPINS: u64 = DATA + 24;
 /// The address of a buffer for the arguments of real system calls.
 pub const SCRATCH: u64 = DATA + 32;
 const SCRATCH_BYTES: usize = 256;
 /// After this many reads of the clock, the next one is a system call, so that a thread that spins on the clock lets
 /// others run.
 pub const READS_MAX: u64 = 64;
-const SELECTS_MAX: u64 = 1_000;
+const SPINS_MAX: u64 = 1_000;
 
 /// The offset of the code in the first page. Each function has [`SLOT`] bytes.
 const CODE: u64 = 0x400;
@@ -170,10 +171,10 @@ impl Vdso {
         if data == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(Vdso { file, data: data.cast() }) }
     }
 
-    /// Writes the time to the shared page, and resets the budgets of clock reads and `select`s for the next thread.
+    /// Writes the time to the shared page, and resets the budgets of clock reads and of spins for the next thread.
     pub fn set_clock(&self, clock: &Clock) {
         // SAFETY: the page is mapped.
-        unsafe { self.data.write_volatile([clock.now_ns, clock.wall_offset_ns, READS_MAX, SELECTS_MAX]) };
+        unsafe { self.data.write_volatile([clock.now_ns, clock.wall_offset_ns, READS_MAX, SPINS_MAX]) };
     }
 
     /// Returns the monotonic time, which each read by the guest has advanced.
