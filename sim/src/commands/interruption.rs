@@ -29,6 +29,12 @@ pub fn is_interrupted() -> bool {
     SIGNAL.load(SeqCst) != 0
 }
 
+/// Waits a moment for a signal. Ctrl-C may end a child process before this process has handled it.
+pub fn await_signal() {
+    const CHECKS: u32 = 10;
+    (0..CHECKS).take_while(|_| !is_interrupted()).for_each(|_| thread::sleep(CHECK_INTERVAL));
+}
+
 /// Does the work. If SIGINT or SIGTERM arrives meanwhile, calls `last_word`, and then lets the signal end the process.
 pub fn interruptible(work: impl FnOnce() + Send, last_word: impl FnOnce()) {
     let earlier = [libc::SIGINT, libc::SIGTERM].map(|signal| {

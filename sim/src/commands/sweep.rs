@@ -25,7 +25,7 @@ use super::{
         usage_error,
     },
     fresh_seeds,
-    interruption::{interruptible, is_interrupted},
+    interruption::{await_signal, interruptible, is_interrupted},
 };
 use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
@@ -297,6 +297,7 @@ fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
     let summary = match run_one(scenario, *seed, bug, saved_runs) {
         Ok(summary) => summary,
         Err(error) => {
+            await_signal();
             let bug = bug.and_then(|choice| choice.0).map(|bug| bug.to_string());
             let scenario = scenario.display().to_string();
             let summary = Summary { scenario, seed: *seed, bug, ..Summary::default() };

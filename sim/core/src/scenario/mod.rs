@@ -4,9 +4,9 @@
 //! Each file `scenarios/FAMILY/NAME.toml` has one claim. Fields that are not set have defaults. All mistakes of a file
 //! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
 //!
-//! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
-//! reads the limits of a node, `built_in.rs` has the built-in scenarios, and `network.rs` reads the network settings.
-//! `swarm` generates a random scenario from a seed.
+//! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `cluster`
+//! reads the settings of the members, `built_in.rs` has the built-in scenarios, and `network.rs` reads the network
+//! settings. `swarm` generates a random scenario from a seed.
 //!
 //! This module may use `faults`, `fields`, `injected_bugs`, `monitor`, `programs` and `workload`.
 pub mod built_in;
@@ -14,14 +14,13 @@ mod cluster;
 mod expect;
 mod fault_entry;
 mod file;
-mod limits;
+mod lacking;
 mod network;
 mod programs;
 pub mod schedule;
 mod swarm;
 #[cfg(test)]
 pub(crate) mod tests;
-mod upkeep;
 mod world;
 
 use std::{collections::BTreeSet, io, path::Path};
@@ -405,7 +404,7 @@ impl Scenario {
             expect,
             bounds,
         };
-        world::lacking::check(&scenario, fields);
+        lacking::check(&scenario, fields);
         scenario
     }
 }

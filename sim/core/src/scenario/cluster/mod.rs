@@ -1,10 +1,13 @@
 //! Reads the tables `cluster`, `disk` and `clock` of a scenario.
+mod limits;
+mod upkeep;
+
 use detcd_core::limits::{
     CHECKPOINT_BYTES, LEARNERS_MAX, LONG_READS_DEFAULT, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
 };
 use detcd_world::host::EPOCH;
 
-use super::{Clock, Cluster, Disk, ELECTION_MS, limits, upkeep};
+use super::{Clock, Cluster, Disk, ELECTION_MS};
 use crate::{fields::Fields, monitor::target::NODES_MAX};
 
 /// The least number of heartbeat intervals in an election timeout. A leader must not lose its leadership when one or

@@ -1,6 +1,4 @@
 //! The world in which a scenario runs.
-pub(super) mod lacking;
-
 use crate::fields::Fields;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use detcd_core::limits::QUOTA_BYTES;
 use detcd_node::config::{CorruptionChecks, Retention};
 use detcd_world::cluster::Upkeep;
 
-use super::{COUNT_MAX, DAY_MS};
 use crate::fields::Fields;
+use crate::scenario::{COUNT_MAX, DAY_MS};
 
 pub(super) fn read(fields: &mut Fields) -> Upkeep {
     let mut time = |name, doc| fields.optional_number(name, doc, 100..=DAY_MS, None).map(Duration::from_millis);

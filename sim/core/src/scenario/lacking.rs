@@ -1,15 +1,11 @@
 //! The features that each world lacks.
 use detcd_history::Request;
 
-use super::World;
-use crate::{
-    faults::Effect,
-    fields::Fields,
-    scenario::{Recovers, Scenario, fault_entry::Timing},
-};
+use super::{Recovers, Scenario, fault_entry::Timing, world::World};
+use crate::{faults::Effect, fields::Fields};
 
 /// Reports a mistake if the scenario uses features that its world does not support.
-pub fn check(scenario: &Scenario, fields: &mut Fields) {
+pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
     if scenario.world == World::Fast {
         let lacking = lacking_in_fast_world(scenario).join("; ");
         if !lacking.is_empty() {
