@@ -7,6 +7,7 @@
 //! - It creates and deletes fewer keys, because it has skipped a state that was outdated when it learned of it.
 //! - It creates keys with a lease again, and they have other values, because another copy has become the leader.
 //! - An object has further fields, such as the time of a retry. But no list may have further items.
+//! - The items of a list have another order, because they come from a hash map.
 //! - After a restart, it creates and deletes temporary keys again.
 //! - After a restart, it does not open a watch that it opens only on demand, as controller-runtime does.
 use std::collections::BTreeSet;
@@ -176,7 +177,7 @@ impl Comparison<'_> {
             }
             self.facts += 1;
             let got = own.values.get(field).map_or(&[][..], Vec::as_slice);
-            if got != expected {
+            if got != expected && !has_moved(own, field, expected) {
                 let what = if field.is_empty() { "another value".to_owned() } else { format!("another {field}") };
                 let text = format!("ends with {what}, {}, but with {} without faults", values(got), values(expected));
                 wrong.push((first.changed[field].max(own.changed.get(field).copied().unwrap_or(0)), text));
@@ -238,6 +239,14 @@ impl Comparison<'_> {
             });
         }
     }
+}
+
+/// Whether a field of a list's item has its values at another position of that list.
+fn has_moved(own: &KeyHistory, field: &str, expected: &[String]) -> bool {
+    let without_positions = |field: &str| -> String { field.split(['[', ']']).step_by(2).collect() };
+    let path = without_positions(field);
+    let of_all_items = own.values.iter().filter(|(other, _)| without_positions(other) == path);
+    path != field && expected.iter().all(|value| of_all_items.clone().any(|(_, values)| values.contains(value)))
 }
 
 fn is_ignored(ignored: &[String], name: &str, field: Option<&str>) -> bool {

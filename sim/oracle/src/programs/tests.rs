@@ -81,10 +81,13 @@ fn the_whole_history_of_a_key_counts() {
 }
 
 #[test]
-fn an_object_may_have_further_fields_but_a_list_no_further_items() {
+fn an_object_may_have_further_fields_and_a_list_another_order_but_no_further_items() {
     check("1 put k items[0]=a", "1 put k items[0]=a&retried=once", "");
     check("1 put k items[0]=a", "1 put k items[0]=a&items[1]=a", "k ends with a longer list");
     check("1 put k items[0]=a, 25 update k items[0]=b", "1 put k items[0]=b&items[1]=a", "");
+    let ports = "1 put k ports[0].name=a&ports[1].name=b";
+    check(ports, "1 put k ports[0].name=b&ports[1].name=a", "");
+    check(ports, "1 put k ports[0].name=b", "k ends with another ports[0].name");
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub fn take(step: &str) {
         ["append", prefix] => drop(retry(PAUSE, || put(&format!("{prefix}{}", count(prefix)?), "", "0"))),
         ["idle-if-any", prefix] if retry(PAUSE, || count(prefix)) > 0 => sleep(Duration::MAX),
         ["idle-if-any", _] => {}
-        ["count", key] => (0..).for_each(|number| {
+        ["count", key] => (0..u64::MAX).for_each(|number| {
             retry(PAUSE, || put(key, &number.to_string(), "0"));
             sleep(5 * PAUSE);
         }),
