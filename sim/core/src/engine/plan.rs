@@ -95,7 +95,8 @@ pub struct Fork {
 impl Plan {
     /// Creates a plan with the interleaving and the injected bug that the scenario file sets.
     pub fn new(scenario: Scenario, seed: u64) -> Plan {
-        let (interleaving, bug) = (scenario.interleaving(), scenario.bug());
+        let interleaving = scenario.interleaving();
+        let bug = scenario.bug();
         let scenario = Arc::new(scenario.of_seed(seed));
         Plan {
             scenario,
@@ -120,7 +121,9 @@ impl Plan {
     /// Returns a function that wraps a node's replica in a `PreviewCheck`. It also adds a flight recorder and an
     /// injected bug, if the plan has them.
     pub fn wrap(&self) -> Wrap {
-        let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
+        let bug = self.bug;
+        let seed = Seed(self.seed);
+        let recorded_bytes = self.scenario.cluster.recorded_bytes;
         Arc::new(move |node, replica| match recorded_bytes {
             0 => InjectedBug::wrap(bug, PreviewCheck::new(replica), node, seed),
             bytes => InjectedBug::wrap(bug, PreviewCheck::new(ProvenRecorder::new(replica, bytes, node)), node, seed),
