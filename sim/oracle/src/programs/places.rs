@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Machines;
 
-/// Of the writes that change a family of keys in the same way, only this many are places.
+/// A search aims at no more than this many writes that change similar keys in the same way.
 const ROUNDS_MAX: usize = 3;
 
 /// The places of each program, by its name.
