@@ -52,7 +52,8 @@ impl Machine {
         &self.name
     }
 
-    /// Cuts the power. The process ends without closing its connections, and a member loses what it has not synced.
+    /// Cuts the power. The process ends without closing its connections, and a member or a binary loses a random
+    /// part of what it has not synced.
     pub fn power_off(&self) {
         self.stops(POWER_OFF);
         match &self.runs {
@@ -64,7 +65,7 @@ impl Machine {
                 self.world.inside().cluster.net.power_off(self.ip);
                 self.end_program(process, "loses power");
             }
-            Runs::Guest { guest, .. } => drop(guest.power_off()),
+            Runs::Guest { guest, .. } => drop(guest.power_off(&mut self.world.next_seed("power").rng())),
         }
     }
 

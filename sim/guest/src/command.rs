@@ -28,6 +28,8 @@ pub struct Installation {
     pub wall: Duration,
     /// Decides the order in which directories are listed.
     pub seed: u64,
+    /// Whether the fsync of a new file also makes its name durable.
+    pub fsync_saves_name: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

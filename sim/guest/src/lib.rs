@@ -7,12 +7,14 @@
 //!
 //! This makes a cooperating program repeatable. It is not a sandbox.
 //!
-//! This crate uses no other crate of detcd. Its tests are in `tests/daemon/guests`, because they need a simulator.
+//! Of detcd's crates, this one uses only `detcd-disk`. Its tests are in `tests/daemon/guests`, because they need a
+//! simulator.
 mod command;
 mod control;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod linux;
 mod machine;
+mod storage;
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod unsupported;
 
@@ -24,4 +26,5 @@ pub use self::{
     command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
     control::{Control, ProcessInfo},
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
+    storage::{Admission, DiskOp, DiskOpKind, Loss, Storage},
 };

@@ -14,6 +14,8 @@ use std::{
 use futures::future::LocalBoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::Storage;
+
 pub trait Machine {
     fn name(&self) -> &str;
 
@@ -23,6 +25,8 @@ pub trait Machine {
     fn hosts(&self) -> Vec<(String, Ipv4Addr)>;
 
     fn clocks(&self) -> Clocks;
+
+    fn storage(&self) -> &dyn Storage;
 
     /// Wakes the task when the monotonic clock has advanced by this much.
     fn wake_after(&self, time: Duration, task: &Waker);

@@ -1,7 +1,9 @@
 //! Stands in for the module `linux` on systems that cannot run guests.
 use std::{env, io, rc::Rc};
 
-use crate::{Command, Control, Error, Exit, Installation, Machine};
+use detcd_disk::Rng;
+
+use crate::{Command, Control, Error, Exit, Installation, Loss, Machine};
 
 #[derive(Clone)]
 pub struct Disk;
@@ -11,6 +13,18 @@ impl Disk {
     /// Never fails, because [`run`] reports that guests cannot run.
     pub fn new(_: &Installation) -> io::Result<Disk> {
         Ok(Disk)
+    }
+
+    /// # Errors
+    /// Never fails, because this disk has no files.
+    pub fn lose_power(&self, _: &mut impl Rng) -> io::Result<Vec<Loss>> {
+        Ok(Vec::new())
+    }
+
+    /// # Errors
+    /// Never fails, because this disk has no files.
+    pub fn flip_bits(&self, _: &dyn Fn(&str) -> bool, _: u64, _: &mut impl Rng) -> io::Result<Vec<(String, u64)>> {
+        Ok(Vec::new())
     }
 }
 

@@ -28,7 +28,7 @@ pub use self::{
     keys::{Keys, NO_END},
     machines::{ExitKind, Host, NodeNumber, Peer},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
-    program::{Access, ProgramEvent},
+    program::{Access, OperationPhase, ProgramEvent},
     request::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
         TimeToLive, Txn,

@@ -15,6 +15,15 @@ pub enum Access {
     Other,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum OperationPhase {
+    Called,
+    Succeeded,
+    /// The call has certainly had no effect.
+    Failed,
+    Unknown,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ProgramEvent {
     Started,
@@ -92,6 +101,30 @@ pub enum ProgramEvent {
         check: Text,
         what: Text,
     },
+    /// The program accepts TCP connections from other machines.
+    Listening {
+        port: u16,
+    },
+    /// The program is about to change or sync a file. Only the runs that a search makes without faults have this event.
+    FileOp {
+        /// The word for the operation in a fault's `when`.
+        operation: &'static str,
+        path: Text,
+    },
+    /// A power loss has taken something from the program's disk. `what` continues the sentence "it loses ...".
+    Lost {
+        what: Text,
+    },
+    /// The program has printed a line of a history: it begins a call to a store, or tells how that call has ended.
+    Operation {
+        /// Identifies the call among those of all programs.
+        number: u64,
+        phase: OperationPhase,
+        /// What a report shows, such as `put k 5`.
+        text: Text,
+        /// The line for `check-history`.
+        line: Text,
+    },
     /// The program has caused the run to fail.
     Failed {
         why: Text,
@@ -120,6 +153,10 @@ impl ProgramEvent {
             ProgramEvent::Left { .. } => "left",
             ProgramEvent::Wrote { .. } => "wrote",
             ProgramEvent::Applied { .. } => "program_applied",
+            ProgramEvent::Listening { .. } => "listening",
+            ProgramEvent::FileOp { .. } => "file_op",
+            ProgramEvent::Lost { .. } => "lost",
+            ProgramEvent::Operation { .. } => "operation",
             ProgramEvent::Failed { .. } => "program_failed",
         }
     }

@@ -3,10 +3,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
 
-use crate::{
-    operation::{Model, Operation},
-    time::Time,
-};
+use crate::{operation::Operation, time::Time};
 
 /// What tells which of two events came first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -140,12 +137,12 @@ impl<O: Clone> History<O> {
         format!("client {}: {} ({place})", self.clients[call.client], operation.op)
     }
 
-    pub fn counts<M: Model<Op = O>>(&self, model: &M, has_answer: fn(&O) -> bool) -> Counts {
+    pub fn counts(&self, key: impl Fn(&O) -> Option<&str>, has_answer: fn(&O) -> bool) -> Counts {
         let ended = |outcome| self.calls.iter().filter(|call| call.outcome() == outcome).count();
         Counts {
             operations: self.calls.len(),
             clients: self.clients.len(),
-            keys: self.calls.iter().map(|call| model.partition(&call.op)).collect::<BTreeSet<_>>().len(),
+            keys: self.calls.iter().map(|call| key(&call.op)).collect::<BTreeSet<_>>().len(),
             ok: ended(Some(Outcome::Ok)),
             failed: ended(Some(Outcome::Failed)),
             unknown: ended(Some(Outcome::Unknown)),

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::{Counts, History, Order},
+    models::set::{SetOp, WrongRead, first_wrong_read},
     operation::{Effect, Impossible, Model, Operation},
     order,
     order::Choice,
     search::{Budget, check_history},
-    verdict::Verdict,
+    verdict::{Stuck, Verdict, Violation},
 };
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,6 +29,10 @@ pub struct Judgement {
     pub order: Order,
     /// Notes for the user about how the file was interpreted.
     pub notes: Vec<String>,
+    /// For a violation, the lines of the calls that contradict each other. The call with the wrong answer comes last.
+    pub contradiction: Vec<u64>,
+    /// The line of the last call whose answer could be wrong, or 0 if there is none.
+    pub last_checked: u64,
 }
 
 /// Checks a history. `has_answer` says whether an operation has an answer that could be wrong.
@@ -38,21 +43,77 @@ pub fn judge<M: Model<Op: Clone>>(
     has_answer: fn(&M::Op) -> bool,
     options: Options,
 ) -> Result<Judgement, ParseError> {
-    let counts = history.counts(model, has_answer);
+    let decide = |order, operations: &[Operation<M::Op>]| {
+        let verdict = InFile::new(model, history, order, operations).search(operations, options);
+        let Verdict::Violation(Violation { at, .. }) = verdict else { return (verdict, Vec::new()) };
+        let wrong = operations.iter().position(|operation| operation.returned_at == Some(at));
+        let write = wrong.and_then(|wrong| last_write_before(model, operations, &operations[wrong]));
+        (verdict, write.into_iter().chain(wrong).collect())
+    };
+    judge_with(text, history, |op| model.partition(op), has_answer, options, decide)
+}
+
+/// Returns the index of the last write to the same key that was acknowledged before `wrong` was called.
+fn last_write_before<M: Model>(model: &M, operations: &[Operation<M::Op>], wrong: &Operation<M::Op>) -> Option<usize> {
+    let is_earlier_write = |index: &usize| {
+        let Operation { op, returned_at, .. } = &operations[*index];
+        let is_write = model.partition(op) == model.partition(&wrong.op) && model.effect(op) != Effect::None;
+        is_write && returned_at.is_some_and(|at| at < wrong.called_at)
+    };
+    (0..operations.len()).filter(is_earlier_write).max_by_key(|index| operations[*index].returned_at)
+}
+
+/// Checks a history of sets.
+pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> Result<Judgement, ParseError> {
+    if options.initial.is_some() {
+        return Err(text.line_at(text.line).expected("no `--initial` for a set, which is empty at first"));
+    }
+    let decide = |order, operations: &[Operation<SetOp>]| {
+        let Some(WrongRead { read, add, expected }) = first_wrong_read(operations) else {
+            return (Verdict::Linearizable, Vec::new());
+        };
+        let wrong = &operations[read];
+        let returned = history.calls[wrong.client as usize].returned().expect("it has an answer");
+        let violation = Violation {
+            partition: wrong.op.key.clone(),
+            at: wrong.returned_at.expect("it has an answer"),
+            is_first: false,
+            event: format!("line {}", returned.line),
+            stuck: vec![Stuck { op: history.describe(wrong, order), expected: vec![expected], more_expected: false }],
+            order: Vec::new(),
+        };
+        (Verdict::Violation(violation), add.into_iter().chain([read]).collect())
+    };
+    judge_with(text, history, |op| op.key.as_deref(), SetOp::has_answer, options, decide)
+}
+
+/// Orders a history, and calls `decide` for its verdict and for the indexes of the operations that contradict each other.
+fn judge_with<O: Clone>(
+    text: Excerpt,
+    history: &History<O>,
+    key: impl Fn(&O) -> Option<&str>,
+    has_answer: fn(&O) -> bool,
+    options: Options,
+    decide: impl Fn(Order, &[Operation<O>]) -> (Verdict, Vec<usize>),
+) -> Result<Judgement, ParseError> {
+    let counts = history.counts(key, has_answer);
+    let last_checked = history.calls.iter().rfind(|call| has_answer(&call.op)).map_or(0, |call| call.called.line);
     let choice = order::choose(text, history, options.order)?;
     let in_order = |order, note: Option<String>| {
         let timeline = history.timeline(order);
-        let verdict = match counts.nothing_to_decide() {
-            Some(why) => Verdict::Undecided { why: why.to_owned() },
-            None => InFile::new(model, history, order, &timeline.operations).search(&timeline.operations, options),
+        let (verdict, suspects) = match counts.nothing_to_decide() {
+            Some(why) => (Verdict::Undecided { why: why.to_owned() }, Vec::new()),
+            None => decide(order, &timeline.operations),
         };
+        let line = |index: usize| history.calls[timeline.operations[index].client as usize].called.line;
+        let contradiction = suspects.into_iter().map(line).collect();
         let ties = (timeline.ties > 0).then(|| {
             let ties = timeline.ties;
             format!(
                 "calls at the very time of another's return count as concurrent with it: {ties}; finer times show more"
             )
         });
-        Judgement { verdict, counts, order, notes: note.into_iter().chain(ties).collect() }
+        Judgement { verdict, counts, order, notes: note.into_iter().chain(ties).collect(), contradiction, last_checked }
     };
     let back = |line, then: &str| Some(format!("the time goes back in line {line}, {then}"));
     match choice {

@@ -1,4 +1,4 @@
-//! A linearizability checker for histories of registers, key-value stores and locks, including those of Jepsen, of
+//! A linearizability checker for histories of registers, key-value stores, locks and sets, including those of Jepsen, of
 //! Porcupine and of etcd's robustness tests.
 //!
 //! A history is linearizable if its operations can be put into an order, called a linearization, that meets two

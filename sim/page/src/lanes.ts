@@ -41,7 +41,7 @@ export class Lanes {
   constructor(private run: Run, top: number, isFolded: boolean) {
     this.bottom = top
     run.programs.forEach((program) => this.addProgram(program))
-    if (isFolded) this.addMembers()
+    if (isFolded && run.nodes.length) this.addMembers()
     this.left = Math.min(LEFT_MAX, Math.max(LEFT_MIN, ...this.lanes.map(({ name }) => 24 + name.length * LETTER)))
   }
 
@@ -50,6 +50,12 @@ export class Lanes {
     const { run } = this
     const failed = run.violations.length ? run.subjectOf(run.violations[0].event) : ''
     return this.lanes.find(({ name }) => name === failed)?.bottom ?? 0
+  }
+
+  /** Where the calls of a program are, if there is such a program. */
+  middleOfCalls(program: string): number | undefined {
+    const lane = this.lanes.find(({ name }) => name === program)
+    return lane && lane.top + CALLS / 2
   }
 
   draw(pen: Pen, scale: Scale) {

@@ -132,7 +132,7 @@ function App({ run }: { run: Run }) {
       <Legend run={run} suspects={suspects}>
         <button onClick={() => show(WHOLE)}>Show the whole run</button>
         {violation && <button onClick={() => choose(chosen)}>Show the {run.foldsMembers ? 'failure' : 'violation'}</button>}
-        {run.foldsMembers && (
+        {run.foldsMembers && run.nodes.length > 0 && (
           <button aria-expanded={!isFolded} onClick={() => setFolded(!isFolded)}>{isFolded ? 'Unfold' : 'Fold'} the members</button>
         )}
       </Legend>

@@ -10,7 +10,9 @@ export function isOfProgram({ checker }: Violation): boolean {
 
 /** What went wrong, if a program is to blame. Otherwise empty. */
 export function headline(run: Run): string {
-  return run.foldsMembers ? run.violations[0]?.subject ?? '' : ''
+  const first = run.violations[0] as Violation | undefined
+  if (!run.foldsMembers || !first) return ''
+  return first.expected ? `${first.subject}: expected ${first.expected}` : first.subject
 }
 
 /** The events that led to a violation. The story of a program ends with its failure. */

@@ -4,7 +4,7 @@ import type { Pen } from './pen'
 import type { Call, Run, Violation } from './run'
 
 export interface Suspect extends Call {
-  /** Such as `c6#41`. */
+  /** Such as `c6#41`, or `#41` for a call that a program has printed. */
   name: string
   /** The name, the request and the answer, in short. */
   label: string
@@ -36,13 +36,16 @@ const GAP = 5
 /** In the order in which they begin. */
 export function suspectsOf(run: Run, violation: Violation | undefined): Suspect[] {
   const events = new Set(violation?.calls)
-  const calls = run.calls.filter(({ begin, end }) => events.has(begin) || events.has(end))
-  return calls.map((call) => {
+  const ofPrograms = run.programs.flatMap(({ name, calls }) => calls.map((call) => ({ ...call, client: name, reads: false })))
+  const calls = [...run.calls, ...ofPrograms].filter(({ begin, end }) => events.has(begin) || events.has(end))
+  return calls.sort((a, b) => a.begin - b.begin).map((call) => {
     const text = run.text(call.begin)
     const name = text.split(' ')[0]
     const request = text.replace(/^.*? calls /, '').replace(/ ".*/, '')
     const answer = run.text(call.end).replace(/^.*? returns: /, '').replace(/ \(.*|, from \S+$/, '')
-    return { ...call, name, label: `${name} at ${request} → ${answer || 'no answer'}` }
+    // The request of a simulated client begins with the member that it goes to.
+    const what = run.isProgram(call.client) ? text.replace(/^.*? calls /, '') : `at ${request}`
+    return { ...call, name, label: `${name} ${what} → ${answer || 'no answer'}` }
   })
 }
 

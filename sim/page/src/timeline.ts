@@ -121,12 +121,13 @@ export class Timeline {
     if (run.programs.length) this.drawPrograms(pen, width, view)
     this.drawMarks(pen, width, view, cursor)
     pen.drawLabels()
-    if (!this.isFolded) drawSuspects(pen, suspects, this.scale(width, view), (client) => this.middleOf(client))
+    const shown = suspects.filter(({ client }) => !this.isFolded || run.isProgram(client))
+    drawSuspects(pen, shown, this.scale(width, view), (client) => this.middleOf(client))
   }
 
   /** Where the calls of a client are. */
   middleOf(client: string): number {
-    return (this.lanes.find(({ name }) => name === client)?.top ?? 0) + CALL / 2
+    return this.programs.middleOfCalls(client) ?? (this.lanes.find(({ name }) => name === client)?.top ?? 0) + CALL / 2
   }
 
   /** Where the box with the chosen time begins, if that time is in view. */

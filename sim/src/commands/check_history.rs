@@ -12,7 +12,7 @@ use super::common::usage_error;
 
 /// Check recorded histories for linearizability.
 ///
-/// It reads Jepsen's histories of registers and locks (history.edn, history.txt, jepsen.log, or the same records as
+/// It reads Jepsen's histories of registers, locks and sets (history.edn, history.txt, jepsen.log, or the same records as
 /// JSON), Porcupine's histories of a key-value store, the folder of a report of etcd's robustness tests, and JSON
 /// lines, such as the file history.jsonl in a run under reports/runs. A file may be compressed with gzip.
 #[derive(clap::Args)]
@@ -125,7 +125,7 @@ fn check_report(folder: &Path, options: Options) -> Result<(Format, Judgement), 
     Ok((Format::EtcdReport, report.check(&name(folder), options).map_err(|error| error.to_string())?))
 }
 
-fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
+fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, notes, .. }: &Judgement) {
     let format = match format {
         Format::Empty => "empty".to_owned(),
         Format::EtcdReport => "report of etcd's robustness tests".to_owned(),
@@ -140,7 +140,7 @@ fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, no
     notes.iter().for_each(|note| println!("  note: {note}"));
 }
 
-fn print_json(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
+fn print_json(name: &str, format: Format, Judgement { verdict, counts, order, notes, .. }: &Judgement) {
     let (result, why) = match verdict {
         Verdict::Linearizable => ("linearizable", None),
         Verdict::Violation(violation) => ("violation", Some(violation.to_string())),

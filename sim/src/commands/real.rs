@@ -24,7 +24,8 @@ use crate::real;
 /// root. The data and logs go to $TMPDIR, and are kept unless the run passes. The supported faults are kill, stop,
 /// pause, partition, disk_full, io_error on writes, and power_loss, which only kills the process.
 ///
-/// With --guests, the same binary runs on the simulated network and clocks instead, so a seed repeats its run.
+/// With --guests, the same binary runs on the simulated network and clocks instead, so a seed repeats its run. A
+/// power loss then also takes a part of what the member has not synced.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  the run holds: no checker found a violation\n  \
@@ -33,11 +34,10 @@ use crate::real;
 pub struct Args {
     /// The scenario file, or the name of a built-in scenario
     scenario: PathBuf,
-    /// The server binary that each member runs. It must accept etcd's flags
+    /// The server binary that each member runs. It must accept the flags of etcd 3.4 or later
     #[arg(long, value_name = "PATH")]
     binary: PathBuf,
-    /// Run the binary inside the simulation. This needs Linux on x86-64 instead of namespaces, and does not support
-    /// disk faults
+    /// Run the binary inside the simulation. This needs Linux on x86-64 instead of namespaces
     #[arg(long)]
     guests: bool,
     /// The seed, which decides the faults and the calls. Without --guests, the members' timing still differs from run
@@ -63,7 +63,7 @@ pub fn main(args: &Args) -> u8 {
 
 fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     let file = args.scenario.display().to_string();
-    let lacking = real::lacking(&plan.scenario, args.guests);
+    let lacking = real::lacking(&plan.scenario);
     if !lacking.is_empty() {
         return Err(format!(
             "{file}: only simulated members have {}; remove that from a copy of the scenario",
@@ -72,6 +72,7 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     }
     let binary = fs::canonicalize(&args.binary).ok().filter(|path| is_program(path));
     let binary = binary.ok_or_else(|| format!("--binary {}: expected an executable file", args.binary.display()))?;
+    let binary = real::Binary::new(binary);
     let words = format!("{} --binary {}", program::quote(&file), program::quote(args.binary.display()));
     let command = format!("{} real {words} --seed {}", program::name(), args.seed);
     if args.guests {

@@ -11,11 +11,14 @@ use detcd_sim_core::{
     },
     scenario::schedule::{PlannedFault, Schedule},
 };
-use detcd_world::executor::{self, SimTime};
+use detcd_world::{
+    executor::{self, SimTime},
+    seed::Seed,
+};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 
-use super::members::Members;
+use super::members::{Members, PowerLoss};
 
 pub struct Injector {
     pub machines: Arc<Mutex<dyn Members>>,
@@ -56,7 +59,7 @@ impl Injector {
         self.on.lock().insert(name.clone(), harm.clone());
         self.recorder.record(Event::Fault { fault: name.clone(), on: true, is_harmless: false });
         self.machines.lock().cut(&harm.cuts, true)?;
-        targets.iter().try_for_each(|target| begin(effect, *target, &mut *self.machines.lock()))?;
+        targets.iter().try_for_each(|target| begin(effect, *target, planned.seed, &mut *self.machines.lock()))?;
         time.sleep_until(end).await;
         self.machines.lock().cut(&harm.cuts, false)?;
         targets.iter().try_for_each(|target| finish(effect, *target, &mut *self.machines.lock()))?;
@@ -98,9 +101,11 @@ impl Injector {
     }
 }
 
-fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut dyn Members) -> io::Result<()> {
+fn begin(effect: Option<Effect>, node: NodeNumber, seed: Seed, machines: &mut dyn Members) -> io::Result<()> {
     match effect {
-        Some(Effect::Crash { power_loss, .. }) => machines.kill(node, power_loss),
+        Some(Effect::Crash { power_loss, is_torn }) => {
+            machines.kill(node, power_loss.then_some(PowerLoss { is_torn, seed: seed.child("torn", node.0 as u64) }));
+        }
         Some(Effect::FailedWrites) => return machines.fail_writes(node),
         Some(Effect::Stop) => machines.ask_to_stop(node),
         Some(Effect::Pause) => machines.set_paused(node, true),
@@ -112,7 +117,7 @@ fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut dyn Members) -
 fn finish(effect: Option<Effect>, node: NodeNumber, machines: &mut dyn Members) -> io::Result<()> {
     match effect {
         Some(Effect::Crash { .. } | Effect::FailedWrites | Effect::Stop) => {
-            machines.kill(node, false);
+            machines.kill(node, None);
             return machines.start_member(node);
         }
         Some(Effect::Pause) => machines.set_paused(node, false),

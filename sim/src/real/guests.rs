@@ -1,16 +1,20 @@
 //! Runs the members as guests, that is, as real binaries on the simulated network and clocks.
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use detcd_history::{Event, ExitKind, NodeNumber};
 use detcd_sim_core::{
-    faults::context::change_count,
+    faults::{Zeros, context::change_count},
     monitor::{recorder::Recorder, target::numbers},
     programs::{Guest, Pause, ProgramOptions, Programs},
     scenario::Cluster,
 };
-use detcd_world::{addresses::node_ip, net::SimNet};
+use detcd_world::{
+    addresses::node_ip,
+    disk::{FaultId, FaultSpan, IoKind, Paths},
+    net::SimNet,
+};
 
-use super::members::{Members, flags, started};
+use super::members::{Binary, Members, PowerLoss, flags, started};
 
 pub struct Guests {
     all: Vec<Machine>,
@@ -23,20 +27,26 @@ pub struct Guests {
 struct Machine {
     guest: Guest,
     pause: Option<Pause>,
+    /// The fault that makes writes fail. While it lasts, a member that exits stays down.
+    failure: Option<FaultId>,
     /// Whether the member is running according to the events recorded in the history.
     is_started: bool,
 }
 
 impl Guests {
     /// Starts the members. A member that exits by itself fails the run, as any guest does.
-    pub fn start(cluster: &Cluster, binary: &Path, programs: &Programs, net: SimNet) -> Guests {
+    pub fn start(cluster: &Cluster, binary: &Binary, programs: &Programs, net: SimNet) -> Guests {
         let machine = |node: NodeNumber| {
-            let mut options =
-                ProgramOptions { name: node.to_string(), ..ProgramOptions::new(binary.display().to_string()) };
-            options.command.extend_from_slice(flags(node, cluster, Path::new(".")).args());
+            let mut options = ProgramOptions {
+                name: node.to_string(),
+                restart_ms: 0,
+                ..ProgramOptions::new(binary.path.display().to_string())
+            };
+            options.command.extend_from_slice(flags(node, cluster, binary, Path::new(".")).args());
             Machine {
                 guest: programs.add(&options, 1, node_ip(node.0), Path::new(".")),
                 pause: None,
+                failure: None,
                 is_started: false,
             }
         };
@@ -51,6 +61,10 @@ impl Guests {
         let machine = &mut self.all[node.0 - 1];
         if !std::mem::replace(&mut machine.is_started, true) {
             self.recorder.record(started(node));
+            if let Some(fault) = machine.failure.take() {
+                machine.guest.disk().with_faults(|faults| faults.remove_fault(fault));
+                machine.guest.release();
+            }
             machine.guest.start();
         }
     }
@@ -66,13 +80,16 @@ impl Members for Guests {
         self.all[node.0 - 1].guest.is_running()
     }
 
-    fn kill(&mut self, node: NodeNumber, power_loss: bool) {
+    fn kill(&mut self, node: NodeNumber, power_loss: Option<PowerLoss>) {
         self.notice_exit(node);
         let machine = &mut self.all[node.0 - 1];
         if std::mem::take(&mut machine.is_started) {
-            self.recorder.record(Event::Killed { node, power_loss });
-            let stop = if power_loss { Guest::power_off } else { Guest::kill };
-            stop(&machine.guest);
+            self.recorder.record(Event::Killed { node, power_loss: power_loss.is_some() });
+            match power_loss {
+                Some(PowerLoss { is_torn: true, seed }) => machine.guest.power_off(&mut seed.rng()),
+                Some(_) => machine.guest.power_off(&mut Zeros),
+                None => machine.guest.kill(),
+            };
         }
     }
 
@@ -88,8 +105,14 @@ impl Members for Guests {
         }
     }
 
-    fn fail_writes(&mut self, _: NodeNumber) -> io::Result<()> {
-        unreachable!("a scenario with such a fault is refused, because the disks of guests do not fail")
+    fn fail_writes(&mut self, node: NodeNumber) -> io::Result<()> {
+        let Machine { guest, failure, .. } = &mut self.all[node.0 - 1];
+        failure.get_or_insert_with(|| {
+            guest.hold();
+            let lasting = FaultSpan::Until(Duration::MAX);
+            guest.disk().with_faults(|faults| faults.add_error(IoKind::Write, lasting, Paths::all(), libc::EIO))
+        });
+        Ok(())
     }
 
     fn cut(&mut self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()> {

@@ -1,15 +1,52 @@
 //! Defines the operations on members, such as starting and killing them, for both real processes and guests.
-use std::{io, path::Path};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
 
 use detcd_core::state_machine::membership::Member;
 use detcd_history::{Event, NodeNumber};
 use detcd_launcher::{Address, Addresses, Flags};
 use detcd_sim_core::{monitor::target::numbers, scenario::Cluster};
-use detcd_world::addresses::{client_url, peer_url};
+use detcd_world::{
+    addresses::{client_url, peer_url},
+    seed::Seed,
+};
 
 const TOKEN: &str = "real";
 /// The approximate size of a log entry. etcd's flags count entries where scenarios count bytes.
 const ENTRY_BYTES: u64 = 128;
+
+#[derive(Clone, Copy)]
+pub struct PowerLoss {
+    /// Whether a part of what was not synced may survive. `seed` then decides which part.
+    pub is_torn: bool,
+    pub seed: Seed,
+}
+
+/// The program that each member runs.
+#[derive(Clone)]
+pub struct Binary {
+    pub path: PathBuf,
+    /// What the program prints for `--help`, which tells the flags that its release has.
+    help: String,
+}
+
+impl Binary {
+    pub fn new(path: PathBuf) -> Binary {
+        let output = Command::new(&path).arg("--help").stdin(Stdio::null()).output();
+        let help = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+        Binary { path, help: String::from_utf8_lossy(&help).into_owned() }
+    }
+
+    /// Returns the name that a flag has in this release. Before etcd 3.6, some flags were experimental or missing.
+    fn name_of(&self, flag: &str) -> Option<String> {
+        let is_listed = |name: &str| self.help.contains(&format!("--{name}"));
+        let is_usable = |name: &String| is_listed(name) || !is_listed("snapshot-count");
+        [flag.to_owned(), format!("experimental-{flag}")].into_iter().find(is_usable)
+    }
+}
 
 pub trait Members: Send {
     /// Starts a member, unless it is already running.
@@ -17,8 +54,8 @@ pub trait Members: Send {
 
     fn runs(&self, node: NodeNumber) -> bool;
 
-    /// Kills a member. What it has written stays, even after a `power_loss`.
-    fn kill(&mut self, node: NodeNumber, power_loss: bool);
+    /// Kills a member, or cuts its power. Only a guest loses data then.
+    fn kill(&mut self, node: NodeNumber, power_loss: Option<PowerLoss>);
 
     fn ask_to_stop(&mut self, node: NodeNumber);
 
@@ -42,14 +79,18 @@ fn address(node: NodeNumber) -> Address {
 }
 
 /// Returns the flags of a member whose data is below `dir`.
-pub fn flags(node: NodeNumber, cluster: &Cluster, dir: &Path) -> Flags {
+pub fn flags(node: NodeNumber, cluster: &Cluster, binary: &Binary, dir: &Path) -> Flags {
     let all = Addresses { members: numbers(cluster.nodes).into_iter().map(address).collect() };
     let mut flags = Flags::initial(&address(node), &dir.join(node.to_string()), &all, TOKEN);
     flags.set("heartbeat-interval", cluster.heartbeat_ms);
     flags.set("election-timeout", cluster.election_ms);
-    flags.set("watch-progress-notify-interval", format!("{}ms", cluster.watch_progress_ms));
     flags.set("snapshot-count", cluster.checkpoint_bytes.div_ceil(ENTRY_BYTES));
-    flags.set("snapshot-catchup-entries", cluster.limits.log_tail_bytes.div_ceil(ENTRY_BYTES));
+    if let Some(name) = binary.name_of("watch-progress-notify-interval") {
+        flags.set(&name, format!("{}ms", cluster.watch_progress_ms));
+    }
+    if let Some(name) = binary.name_of("snapshot-catchup-entries") {
+        flags.set(&name, cluster.limits.log_tail_bytes.div_ceil(ENTRY_BYTES));
+    }
     flags
 }
 

@@ -42,6 +42,7 @@ use detcd_world::{
 };
 use parking_lot::Mutex;
 
+pub use self::members::Binary;
 use self::{faults::Injector, guests::Guests, members::Members, processes::Processes, sockets::Sockets};
 
 /// The interval at which a member is asked for its Raft role.
@@ -49,9 +50,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that a member has to answer the request for its Raft role.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lists the features of the scenario that cannot be used with real members. `are_guests` says whether they run inside
-/// the simulation.
-pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
+/// Lists the features of the scenario that cannot be used with real members.
+pub fn lacking(scenario: &Scenario) -> Vec<String> {
     let settings = [
         (scenario.swarm, "a swarm"),
         (!scenario.programs.is_empty(), "programs beside them"),
@@ -63,9 +63,6 @@ pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
     let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());
     let faults = scenario.faults.iter().filter_map(|entry| match entry.timing {
         Timing::When { .. } => Some(format!("`when` in the fault {}", entry.name)),
-        _ if are_guests && entry.fault.effect() == Some(Effect::FailedWrites) => {
-            Some(format!("the fault {} (which also works without --guests)", entry.fault.kind()))
-        }
         _ if entry.fault.effect().is_some_and(Effect::is_for_real_processes) => None,
         _ => Some(format!("the fault {}", entry.fault.kind())),
     });
@@ -77,11 +74,11 @@ pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
 ///
 /// # Errors
 /// Fails if the machines could not be set up.
-pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> {
+pub fn run_processes(plan: &Plan, binary: &Binary, dir: &Path) -> io::Result<Run> {
     let sockets = Arc::new(Sockets::start()?);
     let failure = Arc::new(Mutex::new(None));
     let own = failure.clone();
-    let binary = binary.to_owned();
+    let binary = binary.clone();
     let dir = dir.to_owned();
     let run = runner::execute(plan, &|_| {}, move |plan, shared| async move {
         let recorder = begin(&shared);
@@ -96,9 +93,9 @@ pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> 
 }
 
 /// Runs the plan with the members as guests. A failing run is repeated to check that it is deterministic.
-pub fn run_guests(plan: &Plan, binary: &Path) -> Run {
+pub fn run_guests(plan: &Plan, binary: &Binary) -> Run {
     let execute = |plan: &Plan| {
-        let binary = binary.to_owned();
+        let binary = binary.clone();
         runner::execute(plan, &|_| {}, move |plan, shared| async move { drive_guests(&plan, &shared, &binary).await })
     };
     let mut run = execute(plan);
@@ -106,7 +103,7 @@ pub fn run_guests(plan: &Plan, binary: &Path) -> Run {
     run
 }
 
-async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Path) {
+async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Binary) {
     let Plan { scenario, seed, .. } = plan;
     let recorder = begin(shared);
     let params = runner::net_params(&scenario.network);

@@ -15,12 +15,12 @@ use detcd_sim_core::{
 };
 use detcd_world::addresses::node_ip;
 
-use super::members::{Members, flags, started};
+use super::members::{Binary, Members, PowerLoss, flags, started};
 
 const ROUTER: &str = "10.0.0.254";
 
 pub struct Processes {
-    binary: PathBuf,
+    binary: Binary,
     all: Vec<Machine>,
     recorder: Recorder,
     /// The members that ended by themselves although no fault explains it, each with the line of its log that best
@@ -79,7 +79,7 @@ fn shell(script: &str) -> io::Result<()> {
 }
 
 impl Machine {
-    fn connect(node: NodeNumber, cluster: &Cluster, dir: &Path) -> io::Result<Machine> {
+    fn connect(node: NodeNumber, cluster: &Cluster, binary: &Binary, dir: &Path) -> io::Result<Machine> {
         let mut command = child("sleep");
         // SAFETY: the call is safe between fork and exec.
         unsafe {
@@ -96,12 +96,12 @@ impl Machine {
              ip address add {ip} peer {ROUTER} dev eth0; ip link set dev eth0 up; ip route add default via {ROUTER}'"
         ))?;
         let log = Log::new(dir.join(format!("{node}.log")));
-        Ok(Machine { holder, flags: flags(node, cluster, dir), log, process: None, excuse: Excuse::None })
+        Ok(Machine { holder, flags: flags(node, cluster, binary, dir), log, process: None, excuse: Excuse::None })
     }
 }
 
 impl Processes {
-    pub fn start(cluster: &Cluster, binary: PathBuf, dir: PathBuf, recorder: Recorder) -> io::Result<Processes> {
+    pub fn start(cluster: &Cluster, binary: Binary, dir: PathBuf, recorder: Recorder) -> io::Result<Processes> {
         // The host's own routes and rules must never be changed. A new namespace can be recognised because it has no
         // address.
         shell(
@@ -109,7 +109,8 @@ impl Processes {
         )?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let nodes = numbers(cluster.nodes);
-        let all = nodes.iter().map(|node| Machine::connect(*node, cluster, &dir)).collect::<io::Result<_>>()?;
+        let all =
+            nodes.iter().map(|node| Machine::connect(*node, cluster, &binary, &dir)).collect::<io::Result<_>>()?;
         let mut machines = Processes { binary, all, recorder, exits: Vec::new() };
         nodes.into_iter().try_for_each(|node| machines.start_member(node))?;
         Ok(machines)
@@ -130,7 +131,7 @@ impl Members for Processes {
         let machine = &mut self.all[node.0 - 1];
         let mut command = child("nsenter");
         command.args(["--target", &machine.holder.id().to_string(), "--net"]);
-        command.arg(&self.binary).args(machine.flags.args());
+        command.arg(&self.binary.path).args(machine.flags.args());
         machine.log.capture(&mut command)?;
         machine.process = Some(Process::spawn_group(command)?);
         self.recorder.record(started(node));
@@ -142,7 +143,7 @@ impl Members for Processes {
     }
 
     /// Kills the process. A power loss is treated as a plain kill, so the machine stays on.
-    fn kill(&mut self, node: NodeNumber, _: bool) {
+    fn kill(&mut self, node: NodeNumber, _: Option<PowerLoss>) {
         self.notice_exit(node);
         let Some(mut process) = self.all[node.0 - 1].process.take() else { return };
         self.recorder.record(Event::Killed { node, power_loss: false });

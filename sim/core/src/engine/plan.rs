@@ -42,6 +42,8 @@ pub struct Plan {
     pub reference: Result<Arc<Reference>, String>,
     /// Set if a search has chosen the faults.
     pub choice: Option<Choice>,
+    /// The reason why a search could choose no faults.
+    pub search_failure: Option<String>,
 }
 
 /// Says which of the faults of a search a run has.
@@ -110,6 +112,7 @@ impl Plan {
             program: None,
             reference: Err("this command makes no runs without faults; use `run` or `sweep`".into()),
             choice: None,
+            search_failure: None,
         }
     }
 

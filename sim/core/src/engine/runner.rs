@@ -222,6 +222,9 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     } else {
         judge_programs(&programs, phases, &shared).await;
     }
+    // If there is a comparison, it gives this reason.
+    let search_failure = plan.search_failure.clone().filter(|_| scenario.programs.compare.is_none());
+    shared.lock().checks.extend(search_failure.map(|why| ("search", Verdict::Undecided { why })));
     end_run(&cluster, &recorder, &shared, seed).await;
 }
 
@@ -265,6 +268,8 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         drift_ppm_max: scenario.clock.drift_ppm_max,
         patterns: scenario.programs.patterns.clone(),
         comparison,
+        fsync_saves_name: scenario.disk.fsync_saves_name,
+        is_survey: scenario.programs.search.is_some(),
     };
     Programs::new(net.clone(), store, Seed(plan.seed), settings)
 }
@@ -349,6 +354,7 @@ fn recorder(plan: &Plan, time: &SimTime) -> Recorder {
     let trace = plan.trace.as_ref().map(|path| File::create(path).expect("the trace file was created before"));
     let config = checker_config(&plan.scenario);
     let checkers = match (plan.recording, plan.has_programs()) {
+        _ if config.nodes == 0 => Vec::new(),
         (Recording::Checked, false) => checkers::all(&config),
         (Recording::Checked, true) => checkers::of_members(&config),
         _ => Vec::new(),

@@ -8,7 +8,7 @@ use tonic::async_trait;
 use super::{
     Fault, FaultFields, Injection, Properties, Targets,
     context::Context,
-    disk::{ALL_FILES, Files, LOG, visit_files},
+    disk::{ALL_FILES, Directory, Files, LOG, visit_directory},
     reconfigure::Arrival,
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
-        Box::new(BitRot { sectors: Span::just(1), files: LOG }),
+        Box::new(BitRot { sectors: Span::just(1), files: Files::new(LOG) }),
         Box::new(LatentSectorErrors { sectors: Span::just(1), files: LOG }),
         Box::new(MisdirectedWrite),
         Box::new(DiskRollback { restarts: false }),
@@ -69,16 +69,24 @@ impl Fault for BitRot {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.span("sectors", "This many sectors each get one flipped bit.", 1..=1_000, &mut self.sectors);
-        visit_files(fields, &mut self.files);
+        self.files.visit(fields);
     }
 
     fn properties(&self) -> Properties {
-        DESTRUCTIVE
+        Properties { hits_programs: true, ..DESTRUCTIVE }
     }
 
     /// Flips bits on the target's disk while its machine is off. Returns the number of damaged sectors.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        let rot = disk::BitRot { paths: Paths::under(self.files), sectors: self.sectors.number() as u64, bits: 1 };
+        let rot = disk::BitRot { paths: self.files.paths(), sectors: self.sectors.number() as u64, bits: 1 };
+        if let Some(guest) = injection.guest {
+            guest.hold();
+            guest.kill();
+            let flipped = guest.flip_bits(&rot.paths, rot.sectors, &mut injection.seed.child("bit_rot", 0).rng());
+            injection.sleep_until((injection.context.time.now() + OFF).min(injection.end)).await;
+            guest.release();
+            return flipped;
+        }
         let (disk, mut rotted) = (injection.context.disk(injection.target()), 0);
         let change = || rotted = disk.flip_random_bits(&rot, &mut injection.seed.child("bit_rot", 0).rng()).len();
         injection.change_disk_while_off(Damage::Rot, change).await;
@@ -89,7 +97,7 @@ impl Fault for BitRot {
 #[derive(Debug, Clone)]
 struct LatentSectorErrors {
     sectors: Span,
-    files: Files,
+    files: Directory,
 }
 
 #[async_trait]
@@ -105,7 +113,7 @@ impl Fault for LatentSectorErrors {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.span("sectors", "This many sectors become unreadable.", 1..=1_000, &mut self.sectors);
-        visit_files(fields, &mut self.files);
+        visit_directory(fields, &mut self.files);
     }
 
     fn properties(&self) -> Properties {

@@ -4,15 +4,18 @@ use detcd_world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 use tonic::async_trait;
 
 use super::{Effect, Fault, FaultFields, Injection, Properties, effect::millis};
-use crate::fields::Span;
+use crate::{
+    fields::Span,
+    programs::{Guest, disk::matches_path},
+};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(SlowFsync { stalled: false, extra_ms: Span::just(50) }),
-        Box::new(FsyncError { files: LOG }),
-        Box::new(IoError { io: IoKind::Write, files: LOG }),
-        Box::new(OneIoError { io: IoKind::Write, files: ALL_FILES, after: Span::just(0) }),
-        Box::new(DiskFull { files: LOG }),
+        Box::new(FsyncError { files: Files::new(LOG) }),
+        Box::new(IoError { io: IoKind::Write, files: Files::new(LOG) }),
+        Box::new(OneIoError { io: IoKind::Write, files: Files::new(ALL_FILES), after: Span::just(0) }),
+        Box::new(DiskFull { files: Files::new(LOG) }),
     ]
 }
 
@@ -20,30 +23,67 @@ pub fn lasting() -> Vec<Box<dyn Fault>> {
     vec![Box::new(SlowFsync { stalled: true, extra_ms: Span::just(0) })]
 }
 
-/// The directory of the files that a fault affects.
-pub type Files = &'static str;
+/// The files that a fault affects.
+#[derive(Debug, Clone)]
+pub struct Files {
+    /// The directory of the files, if the target is a member.
+    pub directory: Directory,
+    /// The pattern for the paths, if the target is a program.
+    path: String,
+    hits_program: bool,
+}
 
-pub const LOG: Files = "/data/member/wal";
+pub type Directory = &'static str;
+
+pub const LOG: Directory = "/data/member/wal";
 /// The directory of checkpoints and of snapshots that a leader has sent.
-const SNAPSHOTS: Files = "/data/member/snap";
-pub const ALL_FILES: Files = "/";
+const SNAPSHOTS: Directory = "/data/member/snap";
+pub const ALL_FILES: Directory = "/";
 
-const FILES: [(&str, Files); 3] = [("log", LOG), ("snapshots", SNAPSHOTS), ("all", ALL_FILES)];
+const FILES: [(&str, Directory); 3] = [("log", LOG), ("snapshots", SNAPSHOTS), ("all", ALL_FILES)];
 
 const IO: [(&str, IoKind); 4] =
     [("write", IoKind::Write), ("sync", IoKind::Sync), ("entry", IoKind::Entry), ("read", IoKind::Read)];
 
-const IO_DOC: &str = "Operations of this kind fail. `sync` means fsync, and `entry` means opening, listing, renaming \
-    and removing files.";
+const IO_DOC: &str = "Operations of this kind fail. `sync` means fsync, and `entry` means creating, renaming \
+    and removing files. On a member it also means opening and listing them.";
 
 /// The ways in which a process may exit because of a disk error. The last one is an error in the WAL.
 const DISK_EXITS: [ExitKind; 3] = [ExitKind::DiskAtStart, ExitKind::SnapshotDisk, ExitKind::Disk];
 
-const DISABLING: Properties = Properties { disables_target: true, ..Properties::NONE };
+const DISABLING: Properties = Properties { disables_target: true, ..Properties::OF_ANY_MACHINE };
 
-pub fn visit_files(fields: &mut FaultFields, files: &mut Files) {
-    let doc = "The fault affects the files of the WAL (`log`), the snapshot files (`snapshots`), or all files (`all`).";
-    fields.choice("files", doc, &FILES, files);
+pub fn visit_directory(fields: &mut FaultFields, directory: &mut Directory) {
+    let doc = "On a member, the fault affects the files of the WAL (`log`), the snapshot files (`snapshots`), or all \
+               files (`all`).";
+    fields.choice("files", doc, &FILES, directory);
+}
+
+impl Files {
+    pub fn new(directory: Directory) -> Files {
+        Files { directory, path: String::new(), hits_program: false }
+    }
+
+    pub fn visit(&mut self, fields: &mut FaultFields) {
+        self.hits_program = fields.hits_program().unwrap_or(self.hits_program);
+        visit_directory(fields, &mut self.directory);
+        let doc = "On a program, the fault affects this file, or the files below this directory. The path is relative to \
+                   `/machine`, and `*` stands for any characters other than `/`. By default the fault affects all \
+                   files that the program writes.";
+        fields.text("path", doc, &mut self.path);
+        match self.hits_program {
+            true => fields.exclude("files", "these are the files of a member; name those of a program in `path`"),
+            false => fields.exclude("path", "this names the files of a program; name those of a member in `files`"),
+        }
+    }
+
+    pub fn paths(&self) -> Paths {
+        if !self.hits_program {
+            return Paths::under(self.directory);
+        }
+        let patterns = [self.path.clone(), format!("{}/", self.path)];
+        Paths::that(move |path| patterns.iter().any(|pattern| matches_path(path, pattern)))
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -73,7 +113,7 @@ impl Fault for SlowFsync {
     }
 
     fn properties(&self) -> Properties {
-        if self.stalled { DISABLING } else { Properties::NONE }
+        if self.stalled { DISABLING } else { Properties::OF_ANY_MACHINE }
     }
 
     fn effect(&self) -> Option<Effect> {
@@ -82,6 +122,14 @@ impl Fault for SlowFsync {
 
     /// Stalls the targets' disks, or slows down their fsyncs. Returns how many operations were affected.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(disk) = injection.guest.map(Guest::disk) {
+            if self.stalled {
+                return disk.stall_until(injection.wait_for_end()).await.into();
+            }
+            let fault = disk.with_faults(|faults| faults.add_slow_sync(1, self.extra_ms.millis()));
+            injection.wait_for_end().await;
+            return disk.with_faults(|faults| faults.remove_fault(fault));
+        }
         let disks: Vec<_> = injection.targets.iter().map(|target| injection.context.disk(*target)).collect();
         if self.stalled {
             let stalled = || disks.iter().map(|disk| disk.stats().stalled_ops).sum::<u64>();
@@ -122,7 +170,7 @@ impl Fault for FsyncError {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        visit_files(fields, &mut self.files);
+        self.files.visit(fields);
     }
 
     fn properties(&self) -> Properties {
@@ -130,7 +178,7 @@ impl Fault for FsyncError {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        injection.fail_until_end(self.files, |disk| disk.fail_sync(1, Paths::under(self.files))).await
+        injection.fail_operations(IoKind::Sync, FaultSpan::Next(1), &self.files).await
     }
 }
 
@@ -152,7 +200,7 @@ impl Fault for IoError {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.choice("io", IO_DOC, &IO, &mut self.io);
-        visit_files(fields, &mut self.files);
+        self.files.visit(fields);
     }
 
     fn properties(&self) -> Properties {
@@ -164,8 +212,7 @@ impl Fault for IoError {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        let lasting = FaultSpan::Until(injection.end);
-        injection.fail_until_end(self.files, |disk| disk.fail_io(self.io, lasting, Paths::under(self.files))).await
+        injection.fail_operations(self.io, FaultSpan::Until(injection.end), &self.files).await
     }
 }
 
@@ -183,12 +230,12 @@ impl Fault for OneIoError {
     }
 
     fn description(&self) -> &'static str {
-        "A single disk operation fails, in the middle of whatever the member is doing."
+        "A single disk operation fails, in the middle of whatever the target is doing."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.choice("io", IO_DOC, &IO, &mut self.io);
-        visit_files(fields, &mut self.files);
+        self.files.visit(fields);
         let doc = "This many operations of the kind named in `io` succeed before the one that fails.";
         fields.span("after", doc, 0..=1_000_000, &mut self.after);
     }
@@ -198,8 +245,7 @@ impl Fault for OneIoError {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        let one = FaultSpan::OneAfter(self.after.number() as u64);
-        injection.fail_until_end(self.files, |disk| disk.fail_io(self.io, one, Paths::under(self.files))).await
+        injection.fail_operations(self.io, FaultSpan::OneAfter(self.after.number() as u64), &self.files).await
     }
 }
 
@@ -219,7 +265,7 @@ impl Fault for DiskFull {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        visit_files(fields, &mut self.files);
+        self.files.visit(fields);
     }
 
     fn properties(&self) -> Properties {
@@ -233,22 +279,37 @@ impl Fault for DiskFull {
     /// Fills the disk. If the fault applies to only some files, writes to them fail as if they had a disk quota of
     /// their own.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        let fill = |disk: &SimDisk| match self.files {
+        if let Some(disk) = injection.guest.map(Guest::disk) {
+            let fullness = disk.fill(&self.files.paths());
+            injection.wait_for_end().await;
+            return disk.free(fullness);
+        }
+        let fill = |disk: &SimDisk| match self.files.directory {
             ALL_FILES => disk.limit_capacity(disk.used()),
-            files => disk.fill(FaultSpan::Until(injection.end), Paths::under(files)),
+            _ => disk.fill(FaultSpan::Until(injection.end), self.files.paths()),
         };
-        injection.fail_until_end(self.files, fill).await
+        injection.fail_until_end(self.files.directory, fill).await
     }
 }
 
 impl Injection<'_> {
+    /// Makes operations of this kind fail with `EIO`, until the fault ends at the latest. Returns how many have failed.
+    async fn fail_operations(&self, io: IoKind, span: FaultSpan, files: &Files) -> u64 {
+        let Some(disk) = self.guest.map(Guest::disk) else {
+            return self.fail_until_end(files.directory, |disk| disk.fail_io(io, span, files.paths())).await;
+        };
+        let fault = disk.with_faults(|faults| faults.add_error(io, span, files.paths(), libc::EIO));
+        self.wait_for_end().await;
+        disk.with_faults(|faults| faults.remove_fault(fault))
+    }
+
     /// Makes the targets' disks fail until the fault ends, and then restarts the processes that have exited. `arm`
     /// installs the failure on one disk. Returns how many operations failed.
     ///
     /// A running member is not allowed to exit because it cannot write a checkpoint, since the WAL has the same data.
-    async fn fail_until_end(&self, files: Files, arm: impl Fn(&SimDisk) -> u64) -> u64 {
+    async fn fail_until_end(&self, directory: Directory, arm: impl Fn(&SimDisk) -> u64) -> u64 {
         let cluster = &self.context.cluster;
-        let allowed = if files == SNAPSHOTS { &DISK_EXITS[..2] } else { &DISK_EXITS[..] };
+        let allowed = if directory == SNAPSHOTS { &DISK_EXITS[..2] } else { &DISK_EXITS[..] };
         let arm = |target| {
             cluster.allow_exit(target, allowed);
             arm(self.context.disk(target))

@@ -39,7 +39,7 @@ use detcd_world::seed::Seed;
 use regex_lite::Regex;
 use tonic::async_trait;
 
-pub use self::{clock::record_drift, effect::Effect, fields::FaultFields};
+pub use self::{clock::record_drift, effect::Effect, fields::FaultFields, process::Zeros};
 use self::{context::Injection, partition::Cut};
 
 /// Returns a template of every kind of fault. The fields of a template have their default values.

@@ -346,9 +346,14 @@ impl Injection<'_> {
 
     /// The addresses of the machines that `links` selects (nodes, clients or both), except for `own`.
     fn others_than(&self, own: IpAddr, links: Links) -> Vec<IpAddr> {
-        let nodes = self.context.cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
-        let clients = self.context.clients.iter().copied().filter(|_| links.clients());
-        nodes.chain(clients).filter(|other| *other != own).collect()
+        let Context { cluster, clients, guests, .. } = self.context;
+        let nodes = cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
+        // Without members, the programs that are servers take their place.
+        let is_node = |address: &IpAddr| {
+            cluster.nodes.is_empty() && guests.iter().any(|guest| guest.address() == *address && guest.is_server())
+        };
+        let others = clients.iter().copied().filter(|it| if is_node(it) { links.nodes() } else { links.clients() });
+        nodes.chain(others).filter(|other| *other != own).collect()
     }
 
     /// Calls `inject` for each pair of a target and a machine that it is linked to, first immediately and then every

@@ -88,7 +88,8 @@ impl Links {
     pub fn fields(&mut self, fields: &mut FaultFields) {
         let doc = "The fault affects the target's links to members (`nodes`), its links to clients (`clients`), or \
                    both (`all`). Programs count as clients. So if the target is a program, `nodes` means its links to \
-                   the cluster, and `clients` means its links to other programs.";
+                   the cluster, and `clients` means its links to other programs. In a scenario without members, \
+                   `nodes` means the programs that listen on a TCP port, and `clients` means the others.";
         fields.choice("links", doc, &LINKS, self);
     }
 

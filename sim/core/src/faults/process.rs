@@ -39,8 +39,7 @@ impl Fault for PowerLoss {
     }
 
     fn description(&self) -> &'static str {
-        "The machine loses power, and data that was not synced is lost. The machine boots again when the fault ends. A \
-         program's files keep all their data, even if it was not synced."
+        "The machine loses power, and data that was not synced is lost. The machine boots again when the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -59,7 +58,11 @@ impl Fault for PowerLoss {
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(guest) = injection.guest {
-            return injection.stop_guest_until_end(guest, Guest::power_off).await;
+            let power_off = |guest: &Guest| match self.torn {
+                true => guest.power_off(&mut injection.seed.child(guest.name(), 0).rng()),
+                false => guest.power_off(&mut Zeros),
+            };
+            return injection.stop_guest_until_end(guest, power_off).await;
         }
         let cluster = &injection.context.cluster;
         let power_off = |target: NodeNumber| match self.torn {
@@ -71,7 +74,7 @@ impl Fault for PowerLoss {
 }
 
 /// A random number generator that returns only zeros. With it, a power loss keeps nothing that was not synced.
-struct Zeros;
+pub struct Zeros;
 
 impl TryRng for Zeros {
     type Error = Infallible;
@@ -299,7 +302,7 @@ impl Injection<'_> {
         stopped as u64
     }
 
-    async fn stop_guest_until_end(&self, guest: &Guest, stop: fn(&Guest) -> bool) -> u64 {
+    async fn stop_guest_until_end(&self, guest: &Guest, stop: impl FnOnce(&Guest) -> bool) -> u64 {
         guest.hold();
         let was_running = stop(guest);
         self.wait_for_end().await;

@@ -3,13 +3,16 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
-use detcd_guest::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall};
-use detcd_history::{Host as Peer, Text};
+use detcd_guest::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Storage, Stream, SystemCall};
+use detcd_history::{Event, Host as Peer, ProgramEvent, Text};
 use detcd_kubernetes::{self as kubernetes, Balancer};
 use detcd_node::runtime::host::Clock;
 use detcd_world::{
@@ -23,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
     calls::{Calls, Observed},
+    disk::GuestDisk,
     options::ProgramOptions,
     version_4,
 };
@@ -42,6 +46,9 @@ pub struct Host {
     pub address: Ipv4Addr,
     pub clock: SimClock,
     pub net: ProcessNet,
+    pub disk: GuestDisk,
+    /// Set once the machine has listened on a port.
+    pub is_server: Arc<AtomicBool>,
     pub hosts: Hosts,
     pub calls: Calls,
     pub balancer: Balancer,
@@ -80,6 +87,10 @@ impl Machine for Host {
         Clocks { monotonic: self.clock.now(), wall: self.clock.wall() }
     }
 
+    fn storage(&self) -> &dyn Storage {
+        &self.disk
+    }
+
     fn wake_after(&self, time: Duration, task: &Waker) {
         self.clock.wake_after(time, task);
     }
@@ -89,7 +100,10 @@ impl Machine for Host {
     }
 
     fn listen(&self, port: u16) -> io::Result<Box<dyn Listener>> {
-        Ok(Box::new(Port { listener: self.net.listen_on(port)?, calls: self.calls.clone() }))
+        let listener = self.net.listen_on(port)?;
+        self.is_server.store(true, Relaxed);
+        self.recorder.record(Event::Program { program: self.name.clone(), what: ProgramEvent::Listening { port } });
+        Ok(Box::new(Port { listener, calls: self.calls.clone() }))
     }
 
     fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {

@@ -5,7 +5,7 @@
 //!
 //! - `options.rs` reads a scenario's programs.
 //! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
-//!   sockets.
+//!   sockets, and `disk/` lets faults hit its files. `leaders.rs` tells which machine leads.
 //! - `calls/` records the calls of programs and lets faults hit them. `store/` records what the calls change.
 //! - `checks/` judges the programs.
 //! - `kubernetes/` starts a control plane.
@@ -14,9 +14,11 @@
 //! This module may use `fields`, `monitor` and `workload`.
 pub mod calls;
 pub mod checks;
+pub mod disk;
 mod guest;
 mod host;
 mod kubernetes;
+mod leaders;
 mod log;
 mod options;
 mod store;
@@ -32,7 +34,10 @@ pub use detcd_guest::User;
 use detcd_guest::{Disk, Installation};
 use detcd_history::NodeNumber;
 use detcd_kubernetes::Balancer;
-use detcd_oracle::checkers::Verdict;
+use detcd_oracle::{
+    checkers::Verdict,
+    programs::{HISTORY, check_printed_history},
+};
 use detcd_world::{
     addresses::{client_ip, client_url, node_ip},
     clock::{SimClock, drift},
@@ -45,9 +50,11 @@ use parking_lot::Mutex;
 use self::{
     calls::{Caller, Calls, Interceptor},
     checks::{Checks, output::Reader},
+    disk::GuestDisk,
     guest::Setup,
     host::Hosts,
     kubernetes::ControlPlane,
+    leaders::Leaders,
 };
 pub use self::{
     checks::{
@@ -57,6 +64,7 @@ pub use self::{
     },
     guest::{Guest, GuestProcess, Pause},
     kubernetes::{API_SERVER, KubernetesOptions, MANAGER},
+    leaders::Role,
     log::{Log, Stop},
     options::{OnExit, ProgramOptions},
     store::StoreLog,
@@ -81,6 +89,7 @@ struct Shared {
     checks: Checks,
     reader: Arc<Reader>,
     hosts: Hosts,
+    leaders: Leaders,
     store: StoreLog,
     interceptor: Interceptor,
     balancer: Balancer,
@@ -104,6 +113,10 @@ pub struct Settings {
     pub drift_ppm_max: u32,
     pub patterns: Vec<Pattern>,
     pub comparison: Option<Comparison>,
+    /// See [`Installation::fsync_saves_name`].
+    pub fsync_saves_name: bool,
+    /// Whether a search makes this run to learn its places.
+    pub is_survey: bool,
 }
 
 /// Ends all guests and frees their disks when it is dropped, even during a panic.
@@ -113,9 +126,10 @@ impl Programs {
     pub fn new(net: SimNet, store: StoreLog, seed: Seed, settings: Settings) -> (Programs, Cleanup) {
         let log = store.log().clone();
         let checks = Checks::new(log.clone());
-        let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), log.clone()));
         let member = |number| (NodeNumber(number).to_string(), version_4(node_ip(number)));
-        let hosts = Arc::new(Mutex::new((1..=settings.members).map(member).collect()));
+        let hosts: Hosts = Arc::new(Mutex::new((1..=settings.members).map(member).collect()));
+        let leaders = Leaders::new(hosts.clone(), log.clone());
+        let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), leaders.clone(), log.clone()));
         let programs = Programs(Arc::new(Shared {
             net,
             seed,
@@ -124,6 +138,7 @@ impl Programs {
             checks,
             reader,
             hosts,
+            leaders,
             store,
             interceptor: Interceptor::default(),
             balancer: Balancer::default(),
@@ -163,6 +178,7 @@ impl Programs {
     /// Gives each program its machines, and starts it at its time. Relative paths are resolved against `folder`.
     pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
         for options in programs {
+            self.0.leaders.add(options);
             for number in 1..=options.count {
                 let address = self.next_address().expect("a scenario has no more programs than there are addresses");
                 let guest = self.add(options, number, address, folder);
@@ -208,6 +224,7 @@ impl Programs {
                 user: options.user,
                 wall: settings.wall,
                 seed: seed.child("disk", 0).0,
+                fsync_saves_name: settings.fsync_saves_name,
             };
             Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
         });
@@ -227,6 +244,8 @@ impl Programs {
             calls: self.calls(caller),
             store: store.clone(),
             balancer: balancer.clone(),
+            disk: GuestDisk::new(name.as_str().into(), log.clone(), settings.is_survey),
+            leaders: self.0.leaders.clone(),
             clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
             name: name.into(),
             number,
@@ -272,6 +291,8 @@ impl Programs {
         }
         let mut rows = self.0.checks.verdicts(|kind, name| self.0.reader.why_idle(kind, name));
         rows.extend(self.0.reader.verdicts().chain(self.0.store.verdict()).chain(self.0.state.lock().compared.clone()));
+        let printed = self.0.log.recorder().with(|record| check_printed_history(&record.history));
+        rows.extend(printed.map(|verdict| (HISTORY, verdict)));
         let exits = self.guests().iter().map(Guest::checked_exits).sum();
         rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
         if rows.is_empty() {

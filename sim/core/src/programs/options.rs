@@ -27,6 +27,8 @@ pub struct ProgramOptions {
     pub exit_codes: Vec<u64>,
     pub restart_ms: u64,
     pub may_panic: bool,
+    /// A regular expression for the line that tells which machine leads. See [`Leaders`](super::leaders::Leaders).
+    pub leader: Option<String>,
     /// The names of the system calls whose refusal does not excuse a failure.
     pub harmless_refusals: Vec<String>,
     /// See [`Caller`](super::calls::Caller).
@@ -59,6 +61,10 @@ const START_MS: i64 = 2_500;
 const COUNT_MAX: u64 = 50;
 const RESTART_MS: u64 = 1_000;
 const RETRIES_PER_SECOND_MAX: u64 = 200;
+const LEADER_DOC: &str = "A line that matches this regular expression tells which of the program's machines is its \
+    leader. A fault can then hit `NAME/leader` or `NAME/follower`. Without a group in parentheses, the machine that \
+    prints the line is the leader. With a group, any program can print the line, and the group captures the host name \
+    or the IP address of the leader.";
 const COMMAND_DOC: &str = "This list has the program's binary, followed by its arguments. It is required. A path with \
     a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
     replaced in the arguments:\n\n\
@@ -83,6 +89,7 @@ impl ProgramOptions {
             exit_codes: vec![0],
             restart_ms: RESTART_MS,
             may_panic: false,
+            leader: None,
             harmless_refusals: Vec::new(),
             retries_per_second_max: None,
             texts: BTreeMap::new(),
@@ -129,6 +136,10 @@ impl ProgramOptions {
         let mut options =
             ProgramOptions { name, command, env, files, user, count, start_ms, ..ProgramOptions::new(String::new()) };
         options.read_failures(fields, is_in_kubernetes);
+        options.leader = fields.text("leader", LEADER_DOC, false);
+        if let Some(Err(error)) = options.leader.as_deref().map(regex_lite::Regex::new) {
+            fields.wrong("leader", format!("{error}; expected a regular expression"));
+        }
         options
     }
 

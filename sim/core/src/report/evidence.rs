@@ -43,7 +43,7 @@ pub fn render(run: &Run) -> String {
             lead_up(&mut out, symptom, run, true);
         }
     }
-    match symptoms.iter().all(|symptom| symptom.is_of_program(run)) {
+    match symptoms.iter().all(|symptom| symptom.spares_members(run)) {
         true => names.apply(&out),
         false => format!("\nmembers   {}\n{}", names.legend(), names.apply(&out)),
     }
@@ -109,7 +109,7 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
         let story = story::of_violation(history, violation);
         if !story.is_empty() {
             list(out, "what led to this", &shorten(story.into_iter().map(describe_event).collect()));
-            if !with_details {
+            if !with_details || symptom.spares_members(run) {
                 return;
             }
         }

@@ -3,7 +3,7 @@
 //! - `report.txt`: the report.
 //! - `page.html`: the run as a page.
 //! - `events.txt`: every event, with its number, its simulated time, its subject, and its name.
-//! - `history.jsonl`: the clients' calls, for `cargo sim check-history`.
+//! - `history.jsonl`: the clients' calls, or the history that programs have printed, for `cargo sim check-history`.
 //! - `repro.toml`: a scenario that repeats the run, if it has failed.
 use std::{
     fs::{self, File},
@@ -12,7 +12,10 @@ use std::{
 };
 
 use detcd_history::Stamped;
-use detcd_oracle::describe::{self, names::Names};
+use detcd_oracle::{
+    describe::{self, names::Names},
+    programs::printed_history,
+};
 
 use super::{calls, page, repro::Repro, summary::Summary};
 use crate::engine::runner::{Plan, Run};
@@ -26,7 +29,10 @@ pub fn save(runs: &Path, summary: &Summary, report: &str, plan: &Plan, run: &Run
         fs::write(dir.join("repro.toml"), repro.to_string())?;
     }
     let mut history = BufWriter::new(File::create(dir.join("history.jsonl"))?);
-    calls::write_json_lines(&mut history, &run.history)?;
+    match printed_history(&run.history) {
+        printed if printed.is_empty() => calls::write_json_lines(&mut history, &run.history)?,
+        printed => history.write_all(printed.as_bytes())?,
+    }
     history.flush()?;
     Ok(dir)
 }

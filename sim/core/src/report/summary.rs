@@ -91,6 +91,9 @@ pub struct Summary {
     /// The faults that the scenario's programs have met.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub met: Vec<Met>,
+    /// The number of power losses that have taken something from the disk of a program.
+    #[serde(default)]
+    pub losses: u64,
     /// Says which faults a search has chosen for this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Choice>,
@@ -146,6 +149,7 @@ impl Summary {
             coverage: run.coverage.clone(),
             faults: run.faults.clone(),
             met: faults_met(&plan.scenario, run),
+            losses: count_losses(&run.history),
             search: plan.choice,
             skipped: plan
                 .reference
@@ -215,6 +219,12 @@ fn faults_met(scenario: &Scenario, run: &Run) -> Vec<Met> {
     } else {
         met(&run.history, &machines, aftermath_ns, scenario.expect.acknowledged_min > 0)
     }
+}
+
+fn count_losses(history: &[Stamped]) -> u64 {
+    // The events of one power loss follow each other.
+    let is_loss = |stamped: &Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Lost { .. }, .. });
+    history.windows(2).filter(|pair| !is_loss(&pair[0]) && is_loss(&pair[1])).count() as u64
 }
 
 fn assertions(run: &Run) -> BTreeMap<String, bool> {
@@ -392,6 +402,9 @@ fn to_take_effect(scenario: &Scenario, run: &Run, name: &str) -> &'static str {
     match obstacles().next().map(String::as_str) {
         Some(why) if why.contains("quorum") => "Add nodes, set keep_quorum = false",
         Some(why) if why.contains("waits for") => "Change its `when`, add a fault that causes the event",
+        Some(why) if why.contains("/leader") || why.contains("/follower") => {
+            "Let the program's pattern `leader` match a line before that time"
+        }
         Some(_) => "Change its `on` or its time",
         None if scenario.faults.iter().any(|entry| entry.name == name && entry.fault.process().is_some()) => {
             "Let `process` match a command line at that time, let the fault last longer (duration_ms)"

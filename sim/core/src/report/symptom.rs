@@ -3,7 +3,10 @@
 use std::fmt;
 
 use detcd_history::{Event, ProgramEvent, Stamped, failure::Failure};
-use detcd_oracle::checkers::{Verdict, Violation};
+use detcd_oracle::{
+    checkers::{Verdict, Violation},
+    programs::HISTORY,
+};
 
 use crate::{
     engine::runner::Run,
@@ -92,6 +95,11 @@ impl Symptom<'_> {
             }
             _ => false,
         }
+    }
+
+    /// Whether the symptom says nothing about the members, because a program or a printed history shows it.
+    pub(crate) fn spares_members(&self, run: &Run) -> bool {
+        self.is_of_program(run) || self.name() == HISTORY
     }
 
     /// The checker, or the kind of the abort.

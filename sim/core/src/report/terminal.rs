@@ -51,10 +51,11 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
         }
         write_programs(out, summary, plan, run)?;
         let checks: u64 = summary.checkers.iter().map(|row| row.checked).sum();
-        let calls = summary.ops.acknowledged;
+        let calls = format!("{} calls succeeded; ", summary.ops.acknowledged);
+        let calls = if plan.scenario.cluster.nodes > 0 { &calls } else { "" };
         writeln!(
             out,
-            "checked   {checks} facts by {} checkers; {calls} calls succeeded; {}",
+            "checked   {checks} facts by {} checkers; {calls}{}",
             summary.checkers.iter().filter(|row| row.checked > 0).count(),
             time(summary)
         )?;
@@ -67,8 +68,11 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
 
 /// Writes the lines that only a run with programs has.
 fn write_programs(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
-    if summary.search.is_some_and(|choice| choice.position == 0) {
+    if summary.search.is_some_and(|choice| choice.position == 0) && plan.scenario.cluster.nodes > 0 {
         write_changes(out, plan, run)?;
+    }
+    if summary.losses > 0 {
+        writeln!(out, "lost      data that was not synced, in {} of the power losses", summary.losses)?;
     }
     summary.skipped.iter().try_for_each(|skipped| writeln!(out, "skipped   the comparison leaves out {skipped}"))?;
     write_met(out, summary)
@@ -141,9 +145,9 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
     write_programs(out, summary, plan, run)?;
     let ops = summary.ops;
     let (acknowledged, under_fault) = (ops.acknowledged, ops.under_fault);
-    if plan.has_programs() {
+    if plan.has_programs() && plan.scenario.cluster.nodes > 0 {
         writeln!(out, "calls     {acknowledged} answered by members ({under_fault} while a fault was active)")?;
-    } else {
+    } else if !plan.has_programs() {
         let whose = if summary.is_served { "of the simulated clients: " } else { "" };
         write!(out, "calls     {whose}{acknowledged} acknowledged ({under_fault} while a fault was active), ")?;
         let Ops { refused, failed, unknown, .. } = ops;

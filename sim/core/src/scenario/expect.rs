@@ -49,17 +49,25 @@ pub struct Bounds {
 impl Expect {
     /// Reads the expectations. `operations` is the number of calls that clients can make, which is 0 if programs run in
     /// their place.
-    pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64, run_ms: u64) -> Expect {
+    pub(super) fn read(
+        fields: &mut Fields,
+        faults: &[FaultEntry],
+        operations: u64,
+        run_ms: u64,
+        has_members: bool,
+    ) -> Expect {
         let outcome = Expect::read_outcome(fields, faults);
         let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
         let under_default = if is_harmed { under_fault_default(faults, operations, run_ms) } else { 0 };
         let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
         let doc = "The cluster must acknowledge at least this many calls in the whole run. The default is a third of \
                    the calls that the clients make, or 1 in a scenario with programs. Only a scenario with programs \
-                   can set it to 0, which suits programs that never call the cluster.";
-        let acknowledged_min =
-            fields.optional_number("acknowledged_min", doc, 0..=COUNT_MAX, None).unwrap_or((operations / 3).max(1));
-        if operations > 0 && acknowledged_min == 0 {
+                   can set it to 0, which suits programs that never call the cluster. Without members it is 0.";
+        let default = if has_members { (operations / 3).max(1) } else { 0 };
+        let acknowledged_min = fields.optional_number("acknowledged_min", doc, 0..=COUNT_MAX, None).unwrap_or(default);
+        if !has_members && acknowledged_min > 0 {
+            fields.wrong("acknowledged_min", "this scenario has no members that could acknowledge a call; expected 0");
+        } else if has_members && operations > 0 && acknowledged_min == 0 {
             fields.wrong("acknowledged_min", "expected at least 1; only a scenario with programs may have 0");
         } else if operations > 0 && acknowledged_min > operations {
             let expected =
@@ -112,7 +120,7 @@ impl Expect {
                    - `refuses`: The cluster loses its quorum for good, because members refuse to start from damaged \
                    disks.";
         let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
-        let mut costly = faults.iter().filter(|fault| !fault.keep_quorum);
+        let mut costly = faults.iter().filter(|fault| !fault.keep_quorum && fault.program.is_none());
         if outcome != ExpectedOutcome::Converges && costly.clone().next().is_none() {
             fields.wrong("outcome", "a quorum always remains; expected converges, or a fault with keep_quorum = false");
         }

@@ -1,17 +1,12 @@
 //! One entry of a scenario's `faults`: a fault that is injected again and again.
-use std::fmt;
-
 use detcd_history::NodeNumber;
 
-use super::{Cluster, DAY_MS, World};
+use super::{Cluster, Cue, DAY_MS, World};
 use crate::{
     faults::{self, Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
     fields::{Fields, Span},
-    monitor::{
-        target::{NODES_MAX, Order, TARGETS, Target, numbers},
-        trigger::Trigger,
-    },
-    programs::calls::WriteTrigger,
+    monitor::target::{NODES_MAX, Order, TARGETS, Target, numbers},
+    programs::Role,
 };
 
 #[derive(Debug, Clone)]
@@ -22,7 +17,8 @@ pub struct FaultEntry {
     pub fault: Box<dyn Fault>,
     pub target: Target,
     /// Set if the fault targets a program instead of a node. It names either one of the program's machines, or the
-    /// program itself, in which case a random machine of the program is chosen. `target` is then `Target::Any`.
+    /// program itself, in which case a random machine of the program is chosen. It may end with a [`Role`]. `target`
+    /// is then `Target::Any`.
     pub program: Option<String>,
     pub timing: Timing,
     /// The duration of each injection, in milliseconds. An injection ends before the next one of this entry begins,
@@ -42,36 +38,6 @@ pub enum Timing {
     At(Vec<u64>),
     /// The fault is injected at the cue, up to `times` times in a row, between `from_ms` and `until_ms`.
     When { cue: Cue, times: u64, from_ms: u64, until_ms: u64 },
-}
-
-/// The event at which a fault is injected.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Cue {
-    /// A node reaches the trigger. `by` selects that node. Without `by`, the node that reaches it becomes the fault's
-    /// target.
-    Node { trigger: Trigger, by: Option<Target> },
-    /// A program writes. If the fault targets that program, the machine that writes becomes its target.
-    Write(WriteTrigger),
-}
-
-impl Cue {
-    /// The value of the field `by`, for a fault that targets `on`.
-    pub fn by(&self, on: &str) -> Option<String> {
-        match self {
-            Cue::Node { by, .. } => by.map(|by| by.to_string()),
-            Cue::Write(trigger) => Some(trigger.program.clone()).filter(|program| program != on),
-        }
-    }
-}
-
-/// Formats the value of the field `when`.
-impl fmt::Display for Cue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Cue::Node { trigger, .. } => trigger.fmt(f),
-            Cue::Write(trigger) => trigger.fmt(f),
-        }
-    }
 }
 
 const HOUR_MS: i64 = 3_600_000;
@@ -112,26 +78,11 @@ impl FaultEntry {
         let name_doc = "Reports and `expect.must_take_effect` call the fault by this name. The default is the fault's \
                         kind. Names must be unique, so you need this field if two faults have the same kind.";
         let name = fields.text("name", name_doc, false);
-        let target_doc = "This is the target of the fault. A role such as `leader` is resolved to a member each time \
-             the fault is injected.\n\n\
-             - `leader` is the current leader, `follower` is a random other member, and `any` is a random member.\n\
-             - `n1` to `n7` name the member on that machine.\n\
-             - `learner` is a member that another fault has added or replaced, and that is not yet promoted.\n\
-             - `rolling` is one member after another, a different one each time. `all` is every member at the same \
-             time.\n\
-             - `spare` is a machine without a member. `cluster.spares` sets the number of such machines. Only faults \
-             that add a member accept this target, and for them it is the default.\n\
-             - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
-             a particular machine. A fault that hits calls applies to all machines of the program.";
-        let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
-        let on = fields.choice_or_name("on", target_doc, &TARGETS, target_default, programs);
-        let target = on.clone().unwrap_or(target_default);
-        let program = on.err();
-        check_target(fields, &*fault, target, cluster);
+        let (target, program) = read_target(fields, &*fault, cluster, programs);
         let doc = "The fault lasts this long each time. If the fault has stopped a process, that process starts again \
                    when the fault ends.";
         let duration_ms = fields.span("duration_ms", doc, 1..=HOUR_MS, None);
-        fault.fields(&mut FaultFields::Read(fields));
+        fault.fields(&mut FaultFields::Read { fields, hits_program: program.is_some() });
         if world == World::Full && fault.effect().is_some_and(|effect| !effect.is_in_full_world()) {
             fields.wrong("kind", "only the fast world has this fault; expected another one");
         }
@@ -140,8 +91,9 @@ impl FaultEntry {
                           while there is no leader. If the time for the injection runs out meanwhile, the fault is not \
                           injected. Set this to false to take the quorum away on purpose.";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
-        match program {
-            Some(_) => check_hits_programs(fields, &*fault),
+        match &program {
+            Some(program) => check_hits_programs(fields, &*fault, program),
+            None if cluster.nodes == 0 => {} // `read_target` has reported this.
             None if fault.process().is_some() => {
                 fields.wrong("process", "a member is a single process; remove this field, or name a program in `on`");
             }
@@ -153,11 +105,13 @@ impl FaultEntry {
             }
             None => check_cut(fields, &*fault, target, cluster.nodes),
         }
-        if keep_quorum && program.is_none() && !leaves_quorum(&*fault, target, cluster.nodes) {
+        if keep_quorum && program.is_none() && cluster.nodes > 0 && !leaves_quorum(&*fault, target, cluster.nodes) {
             let expected = format!("this fault always costs a cluster of {} its quorum; expected false", cluster.nodes);
             fields.wrong("keep_quorum", expected);
         }
-        let timing = Timing::read(fields, duration_ms, run_ms, program.as_deref(), programs);
+        let names: Vec<_> = programs.iter().filter(|name| Role::split(name).1 == Role::Any).cloned().collect();
+        let read_cue = |fields: &mut Fields| Cue::read(fields, program.as_deref(), &names, cluster.nodes > 0);
+        let timing = Timing::read(fields, duration_ms, run_ms, read_cue);
         let name = name.unwrap_or(fault.kind().to_owned());
         if taken.contains(&name) {
             let field = if fields.is_set("name") { "name" } else { "kind" };
@@ -169,8 +123,12 @@ impl FaultEntry {
 }
 
 impl Timing {
-    /// `on` is the program that the fault targets, and `programs` are the names of all programs and their machines.
-    fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64, on: Option<&str>, programs: &[String]) -> Timing {
+    fn read(
+        fields: &mut Fields,
+        duration_ms: Span,
+        run_ms: u64,
+        read_cue: impl FnOnce(&mut Fields) -> Option<Cue>,
+    ) -> Timing {
         let every_doc = "The fault is injected once in each interval of this length, at a random time that the seed \
                          decides. The interval must be longer than the fault's `duration_ms`.";
         let every_ms = fields.optional_number("every_ms", every_doc, 1..=DAY_MS, None);
@@ -184,7 +142,7 @@ impl Timing {
                       be in ascending order, and far enough apart for each injection to end before the next begins. \
                       The last injection must end within the time set in `run_ms`.";
         let at_ms = fields.numbers("at_ms", at_doc);
-        let cue = Cue::read(fields, on, programs);
+        let cue = read_cue(fields);
         let doc = "With `when`, the fault is injected up to this many times. Each injection waits for the event again.";
         let times = fields.number("times", doc, 1..=1_000, 1);
         if fields.is_set("when") {
@@ -224,40 +182,6 @@ impl Timing {
     }
 }
 
-impl Cue {
-    fn read(fields: &mut Fields, on: Option<&str>, programs: &[String]) -> Option<Cue> {
-        let when_doc = "The fault is injected at the moment of an event on a member, or of a program's write.\n\n\
-                        - An event has the format `[before|after] EVENT [COUNT] [after EVENT]`, for example `before \
-                        fsync 2 after conf_change_appended`.\n\
-                        - A write has the format `before|after write [COUNT] [to KEY]`, for example `after write 2 to \
-                        jobs/`. Only the writes to keys that begin with `KEY` count. `before` is the moment before the \
-                        request leaves the machine, and `after` is the moment before the program reads the answer.\n\
-                        - `before|after delete [COUNT] [of KEY]` counts only the calls that delete, and `create` only \
-                        those that create an object of Kubernetes.";
-        let when = fields.text("when", when_doc, false);
-        let by_doc = "This is the member on which the event in `when` must happen, or the program that must write. Set \
-                      this field if the fault should hit something else. By default it is the target itself.";
-        let by =
-            fields.choice_or_name("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None, programs);
-        let when = when?;
-        let writer = by.as_ref().err().map(String::as_str).or(on.filter(|_| by == Ok(None)));
-        let cue = match (WriteTrigger::parse(&when, writer.unwrap_or_default()), &by) {
-            (Some(trigger), _) => {
-                if writer.is_none() {
-                    fields.wrong("by", "expected the program that writes, either here or in `on`");
-                }
-                trigger.map(Cue::Write)
-            }
-            (None, Ok(Some(Target::Rolling)) | Err(_)) => {
-                fields.wrong("by", "expected one node");
-                return None;
-            }
-            (None, Ok(by)) => Trigger::parse(&when).map(|trigger| Cue::Node { trigger, by: *by }),
-        };
-        cue.inspect_err(|problem| fields.wrong("when", problem)).ok()
-    }
-}
-
 /// Returns whether the window from `from_ms` to `until_ms` is non-empty and ends by `run_ms`. If not, reports a mistake
 /// in the scenario.
 fn check_window(fields: &Fields, from_ms: u64, until_ms: u64, run_ms: u64) -> bool {
@@ -278,6 +202,45 @@ fn problem_of_times(times: &[u64], duration_ms: Span, run_ms: u64) -> Option<Str
     }
     let is_late = last.saturating_add(duration_ms) > run_ms;
     is_late.then(|| format!("expected the last to end, after duration_ms = {duration_ms}, by run_ms = {run_ms}"))
+}
+
+/// Reads the field `on`, and returns [`FaultEntry::target`] and [`FaultEntry::program`].
+fn read_target(
+    fields: &mut Fields,
+    fault: &dyn Fault,
+    cluster: &Cluster,
+    programs: &[String],
+) -> (Target, Option<String>) {
+    let target_doc = "This is the target of the fault. A role such as `leader` is resolved to a member each time \
+             the fault is injected.\n\n\
+             - `leader` is the current leader, `follower` is a random other member, and `any` is a random member.\n\
+             - `n1` to `n7` name the member on that machine.\n\
+             - `learner` is a member that another fault has added or replaced, and that is not yet promoted.\n\
+             - `rolling` is one member after another, a different one each time. `all` is every member at the same \
+             time.\n\
+             - `spare` is a machine without a member. `cluster.spares` sets the number of such machines. Only faults \
+             that add a member accept this target, and for them it is the default.\n\
+             - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
+             a particular machine. A fault that hits calls applies to all machines of the program.\n\
+             - `worker/all` is every machine of that program at the same time. `worker/leader` and `worker/follower` \
+             need the program's field `leader`. In a scenario without members in which only one program has that \
+             field, `leader` and `follower` mean the same.";
+    let default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
+    let on = fields.choice_or_name("on", target_doc, &TARGETS, default, programs);
+    let target = on.clone().unwrap_or(default);
+    if cluster.nodes > 0 {
+        check_target(fields, fault, target, cluster);
+        return (target, on.err());
+    }
+    let is_role = matches!(target, Target::Leader | Target::Follower);
+    let with_role: Vec<_> = programs.iter().filter(|name| is_role && name.ends_with(&format!("/{target}"))).collect();
+    let program = on.err().or_else(|| with_role.first().filter(|_| with_role.len() == 1).map(ToString::to_string));
+    if program.is_none() {
+        let advice =
+            if is_role && with_role.is_empty() { "give a program the field `leader`, or name" } else { "expected" };
+        fields.wrong("on", format!("this scenario has no members; {advice} one of {}", programs.join(", ")));
+    }
+    (Target::Any, program)
 }
 
 fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cluster) {
@@ -303,7 +266,10 @@ fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cl
     }
 }
 
-fn check_hits_programs(fields: &Fields, fault: &dyn Fault) {
+fn check_hits_programs(fields: &Fields, fault: &dyn Fault, program: &str) {
+    if fault.properties().targets == Targets::Program && Role::split(program).1 != Role::Any {
+        fields.wrong("on", "this fault hits the calls of a program; expected the name of one, or of one machine");
+    }
     if !fault.properties().hits_programs {
         let kinds: Vec<_> =
             faults::kinds().iter().filter(|it| it.properties().hits_programs).map(|it| it.kind()).collect();

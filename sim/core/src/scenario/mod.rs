@@ -4,13 +4,14 @@
 //! Each file `scenarios/FAMILY/NAME.toml` has one claim. Fields that are not set have defaults. All mistakes of a file
 //! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
 //!
-//! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `cluster`
-//! reads the settings of the members, `built_in.rs` has the built-in scenarios, and `network.rs` reads the network
-//! settings. `swarm` generates a random scenario from a seed.
+//! `fault_entry.rs` and `cue.rs` read when and where a fault is injected; the kinds of faults are in [`crate::faults`].
+//! `cluster` reads the settings of the members, `built_in.rs` has the built-in scenarios, and `network.rs` reads the
+//! network settings. `swarm` generates a random scenario from a seed.
 //!
 //! This module may use `faults`, `fields`, `injected_bugs`, `monitor`, `programs` and `workload`.
 pub mod built_in;
 mod cluster;
+mod cue;
 mod expect;
 mod fault_entry;
 mod file;
@@ -33,8 +34,9 @@ use toml::de::DeTable;
 
 use self::file::{read_text, too_large};
 pub use self::{
+    cue::Cue,
     expect::{Bounds, Expect},
-    fault_entry::{Cue, FaultEntry, Timing},
+    fault_entry::{FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
     programs::{ProgramList, Search},
@@ -139,6 +141,8 @@ pub struct Cluster {
 pub struct Disk {
     pub sync_us_min: u32,
     pub sync_us_mean: u32,
+    /// Whether a program's fsync of a new file also makes the file's name durable.
+    pub fsync_saves_name: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,7 +209,7 @@ const RECOVERS_DOC: &str = "With `all`, every member works again in the recovery
 const CLUSTER_DOC: &str = "This table sets the size of the cluster and the configuration of its members.";
 const NETWORK_DOC: &str = "This table describes the network while no fault is active. Latency and loss apply to the \
     links between members. The defaults for TCP are those of Linux and of the detcd server.";
-const DISK_DOC: &str = "This table sets the speed of the disks while no fault is active.";
+const DISK_DOC: &str = "This table describes the disks while no fault is active.";
 const CLOCK_DOC: &str = "This table describes the clocks while no fault is active.";
 const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, which make random calls. In a \
     scenario with programs, they run only if it has this table, and their answers are not checked.";
@@ -359,7 +363,7 @@ impl Scenario {
             fields.wrong("recovers", "a cluster of fewer than 3 nodes needs them all; expected all");
         }
         let recovery_ms_min = RECOVERY_ELECTIONS_MIN * cluster.election_ms;
-        if recovery_phase_ms < recovery_ms_min {
+        if recovery_phase_ms < recovery_ms_min && cluster.nodes > 0 {
             let expected =
                 format!("expected at least {recovery_ms_min}, {RECOVERY_ELECTIONS_MIN} times cluster.election_ms");
             fields.wrong("recovery_phase_ms", expected);
@@ -369,8 +373,8 @@ impl Scenario {
         let clock = fields.table("clock", CLOCK_DOC, Clock::read);
         let workload = fields.table("workload", WORKLOAD_DOC, WorkloadOptions::read);
         let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
-        let programs = ProgramList::read(fields, run_ms);
-        let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &[&programs.names(), started].concat());
+        let programs = ProgramList::read(fields, run_ms, cluster.nodes > 0);
+        let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &[&programs.targets(), started].concat());
         let random = if programs.is_empty() { run_ms * workload.ops_per_second / 1_000 } else { 0 };
         let planned = calls.as_ref().filter(|_| programs.is_empty());
         let operations = planned.map_or(random, |calls| calls.len().max(1) as u64);
@@ -379,7 +383,8 @@ impl Scenario {
             let field = if calls.is_some() { "calls" } else { "workload" };
             fields.wrong(field, format!("expected at most {CLIENTS_BESIDE_PROGRAMS_MAX} clients beside programs"));
         }
-        let expect = fields.table("expect", EXPECT_DOC, |fields| Expect::read(fields, &faults, operations, run_ms));
+        let expect = fields
+            .table("expect", EXPECT_DOC, |fields| Expect::read(fields, &faults, operations, run_ms, cluster.nodes > 0));
         let bounds = fields.table("bounds", BOUNDS_DOC, |fields| Bounds::read(fields, recovery_phase_ms));
         for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {
             fields.wrong(name, "the seed chooses this because swarm = true; remove one of the two");

@@ -13,7 +13,7 @@ use detcd_history::NodeNumber;
 use detcd_world::seed::Seed;
 
 use crate::{
-    faults::{self, Fault},
+    faults::{self, Fault, Properties},
     fields::Span,
     monitor::target::{Order, Target},
     scenario::{Cue, FaultEntry, Recovers, Scenario, Timing},
@@ -135,7 +135,7 @@ fn describe_random(entry: &FaultEntry) -> Option<String> {
 fn plan(entry: &FaultEntry, nodes: usize, seed: Seed) -> Vec<PlannedFault> {
     let first = PlannedId::first_of(&entry.name);
     let seed = seed.child(&format!("faults {}", first.name), 0);
-    let first_of_rolling = Span { min: 0, max: nodes as i64 - 1 }.draw(seed.child("rolling", 0)) as usize;
+    let first_of_rolling = Span { min: 0, max: nodes.saturating_sub(1) as i64 }.draw(seed.child("rolling", 0)) as usize;
     let plan = |(number, interval): (u64, Span)| {
         let seed = seed.child("planned", number);
         let lasts_ms = entry.duration_ms.draw(seed.child("duration", 0));
@@ -232,6 +232,14 @@ impl fmt::Display for PlannedFault {
 }
 
 impl PlannedFault {
+    /// The fault's properties. A fault on a program does nothing to the members, whatever it would do to one of them.
+    pub fn properties(&self) -> Properties {
+        let own = self.fault.properties();
+        let on_program =
+            Properties { targets: own.targets, is_harmless: own.is_harmless, ..Properties::OF_ANY_MACHINE };
+        if self.program.is_some() { on_program } else { own }
+    }
+
     /// The target, as the scenario names it.
     pub fn on(&self) -> String {
         self.program.clone().unwrap_or_else(|| self.target.to_string())

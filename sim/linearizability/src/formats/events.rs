@@ -24,7 +24,7 @@ use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
 pub const LOCK_FUNCTIONS: [&str; 2] = ["acquire", "release"];
-const FUNCTIONS: [&str; 9] = ["read", "write", "cas", "get", "put", "append", "delete", "acquire", "release"];
+const FUNCTIONS: [&str; 10] = ["read", "write", "cas", "get", "put", "append", "delete", "acquire", "release", "add"];
 
 const NO_TRANSACTIONS: &str = "an operation on one register, key or lock; transactions are not read, Elle checks them";
 

@@ -92,8 +92,8 @@ impl Pairs {
                 RegisterAction::Cas { from: value_of(from)?, to: value_of(to)?, swapped: is_answer.then_some(true) }
             }
             _ => {
-                let expected = "the function :read, :write or :cas of a register; histories of sets, queues, counters \
-                                and the like are not read";
+                let expected = "the function :read, :write or :cas of a register; histories of queues, counters and \
+                                the like are not read";
                 return Err(event.excerpt.expected(expected));
             }
         };

@@ -20,6 +20,8 @@
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
 //!
+//! `sets.rs` reads the ops `add` and `read` from lines of the same form.
+//!
 //! Calls and returns may both have a `time`. Alternatively, each line may be a whole operation, with the fields of a
 //! call and of a return, provided that the file has no separate return lines. In that form, `call` and `return` are
 //! timestamps.
@@ -49,7 +51,24 @@ const OTHER_NAMES_OF_FROM: [&str; 7] = ["old", "old_value", "expect", "expected"
 /// Names that people use by mistake for the field `to`. If they were ignored, a `cas` would seem to delete its key.
 const OTHER_NAMES_OF_TO: [&str; 4] = ["value", "new", "new_value", "set"];
 
-pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+/// An operation that a line of JSON can describe.
+pub trait FromLine: Sized {
+    fn called(fields: &Fields) -> Result<Self, ParseError>;
+
+    /// Returns the operation with the answer that the fields of its successful return give.
+    fn answered(&self, fields: &Fields) -> Result<Self, ParseError>;
+
+    /// Whether the field `value` belongs to the answer.
+    fn reads(&self) -> bool;
+}
+
+/// Returns whether the lines add elements to sets.
+pub fn has_sets(text: Excerpt) -> bool {
+    let adds = |line: Excerpt| Fields::of(line).is_ok_and(|fields| fields.get("op").is_some_and(|op| op == "add"));
+    text.lines().filter(|line| line.text.contains("\"add\"")).any(adds)
+}
+
+pub fn parse_json_lines<O: FromLine>(text: Excerpt) -> Result<History<O>, ParseError> {
     let mut has_whole_lines = false;
     for line in text.lines() {
         let fields = Fields::of(line)?;
@@ -61,7 +80,7 @@ pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     if has_whole_lines { of_whole_lines(text) } else { of_events(text) }
 }
 
-fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+fn of_events<O: FromLine>(text: Excerpt) -> Result<History<O>, ParseError> {
     let mut history = HistoryBuilder::new(false);
     // Track the open calls whose line also has fields of a return. `with_end` holds the calls with a `return` or an
     // `outcome`, and `with_answer` holds the gets with a `value`. Such a call is accepted only if a separate return
@@ -74,12 +93,12 @@ fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
         if fields.has("call") {
             let client = fields.name("client")?;
             let id = fields.name("call")?;
-            let op = fields.operation()?;
+            let op = O::called(&fields)?;
             if fields.tells_end() {
                 with_end.insert(id.clone(), line);
             }
             let has_value = fields.get("value").is_some_and(|value| value != "");
-            if has_value && matches!(op.action, KvAction::Get { .. }) {
+            if has_value && op.reads() {
                 with_answer.insert(id.clone());
             }
             history.call_once(place, &id, &client, op)?;
@@ -106,14 +125,14 @@ fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     }
 }
 
-fn of_whole_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+fn of_whole_lines<O: FromLine>(text: Excerpt) -> Result<History<O>, ParseError> {
     const ID: &str = "";
     let mut history = HistoryBuilder::new(true);
     for line in text.lines() {
         let fields = Fields::of(line)?;
         let [called, returned] = ["call", "return"].map(|name| fields.get(name));
         let place = |time: Option<&Value>| Place { excerpt: line, time: time.map(Time::of_json) };
-        history.call(place(called), ID, &fields.name("client")?, fields.operation()?)?;
+        history.call(place(called), ID, &fields.name("client")?, O::called(&fields)?)?;
         if returned.is_some() || fields.has("outcome") {
             // Treat `return` as a time only if it has the same type as `call`. If `call` is a number and `return` a
             // string, the string is more likely the call's result.
@@ -127,8 +146,8 @@ fn of_whole_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     Ok(history.finish())
 }
 
-struct Fields<'a> {
-    line: Excerpt<'a>,
+pub struct Fields<'a> {
+    pub line: Excerpt<'a>,
     fields: Map<String, Value>,
 }
 
@@ -144,7 +163,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the value of a field. Null counts as missing, because tables that were converted to JSON have null in
     /// the columns that a row does not use.
-    fn get(&self, name: &str) -> Option<&Value> {
+    pub fn get(&self, name: &str) -> Option<&Value> {
         self.fields.get(name).filter(|value| !value.is_null())
     }
 
@@ -166,12 +185,8 @@ impl<'a> Fields<'a> {
 
     /// Detects a misnamed field. If the line lacks the field `meant`, returns the first name in `others` that it does
     /// have.
-    fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
+    pub fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
         others.iter().copied().find(|other| !self.fields.contains_key(meant) && self.has(other))
-    }
-
-    fn operation(&self) -> Result<KvOp, ParseError> {
-        Ok(KvOp { key: self.text("key")?, action: self.action()? })
     }
 
     /// Refuses field names in the wrong case. `Value` is not an extra field but a misspelled `value`, which would count
@@ -203,28 +218,13 @@ impl<'a> Fields<'a> {
                 Ok(KvAction::Cas { from: self.text_or_null("from")?, to: self.text_or_null("to")?, swapped: None })
             }
             "delete" => Ok(KvAction::Delete),
-            _ => Err(self.line.expected("the op get, put, append, cas or delete")),
+            _ => Err(self.line.expected("the op get, put, append, cas or delete, or for a set the ops add and read")),
         }
     }
 
-    fn ending(&self, called: &KvOp) -> Result<Ending<KvOp>, ParseError> {
+    fn ending<O: FromLine>(&self, called: &O) -> Result<Ending<O>, ParseError> {
         match self.text("outcome")?.as_str() {
-            "ok" => {
-                let mut answered = called.clone();
-                match &mut answered.action {
-                    KvAction::Get { result } => {
-                        if let Some(other) = self.in_place_of("value", &OTHER_NAMES_OF_VALUE) {
-                            return Err(self.line.expected(format!(
-                                "the answer in the field `value` instead of `{other}` (null if there is no key)"
-                            )));
-                        }
-                        *result = Some(self.text_or_null("value")?);
-                    }
-                    KvAction::Cas { swapped, .. } => *swapped = Some(self.boolean("swapped")?),
-                    KvAction::Put { .. } | KvAction::Append { .. } | KvAction::Delete => {}
-                }
-                Ok(Ending::Answered(answered))
-            }
+            "ok" => called.answered(self).map(Ending::Answered),
             "fail" => Ok(Ending::NoEffect),
             "unknown" => Ok(Ending::Unknown),
             _ => Err(self.line.expected("the outcome ok, fail or unknown")),
@@ -251,16 +251,43 @@ impl<'a> Fields<'a> {
         value.ok_or_else(|| self.line.expected(format!("true or false in the field `{name}`")))
     }
 
-    fn text(&self, name: &str) -> Result<String, ParseError> {
+    pub fn text(&self, name: &str) -> Result<String, ParseError> {
         self.text_or_null(name)?.ok_or_else(|| self.line.expected(format!("a text in the field `{name}`")))
     }
 
-    fn text_or_null(&self, name: &str) -> Result<Option<String>, ParseError> {
+    pub fn text_or_null(&self, name: &str) -> Result<Option<String>, ParseError> {
         match self.fields.get(name) {
             Some(Value::String(text)) => self.line.refuse_foreign_bytes_in(text).map(|()| Some(text.clone())),
             Some(Value::Null) | None => Ok(None),
             Some(_) => Err(self.line.expected(format!("a text in quotation marks or null in the field `{name}`"))),
         }
+    }
+}
+
+impl FromLine for KvOp {
+    fn called(fields: &Fields) -> Result<KvOp, ParseError> {
+        Ok(KvOp { action: fields.action()?, key: fields.text("key")? })
+    }
+
+    fn answered(&self, fields: &Fields) -> Result<KvOp, ParseError> {
+        let mut answered = self.clone();
+        match &mut answered.action {
+            KvAction::Get { result } => {
+                if let Some(other) = fields.in_place_of("value", &OTHER_NAMES_OF_VALUE) {
+                    return Err(fields.line.expected(format!(
+                        "the answer in the field `value` instead of `{other}` (null if there is no key)"
+                    )));
+                }
+                *result = Some(fields.text_or_null("value")?);
+            }
+            KvAction::Cas { swapped, .. } => *swapped = Some(fields.boolean("swapped")?),
+            KvAction::Put { .. } | KvAction::Append { .. } | KvAction::Delete => {}
+        }
+        Ok(answered)
+    }
+
+    fn reads(&self) -> bool {
+        matches!(self.action, KvAction::Get { .. })
     }
 }
 
@@ -270,7 +297,7 @@ mod tests {
     use crate::tests::described;
 
     fn parse(text: &str) -> Result<Vec<String>, ParseError> {
-        parse_json_lines(Excerpt { file: "h", line: 1, text }).map(|history| described(&history))
+        parse_json_lines::<KvOp>(Excerpt { file: "h", line: 1, text }).map(|history| described(&history))
     }
 
     #[test]

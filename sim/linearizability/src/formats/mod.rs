@@ -8,6 +8,7 @@ mod json;
 mod json_lines;
 mod locks;
 pub mod porcupine;
+mod sets;
 pub mod text;
 
 use serde::Serialize;
@@ -21,7 +22,7 @@ use self::{
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::History,
-    judge::{Judgement, Options, judge},
+    judge::{Judgement, Options, judge, judge_sets},
     models::{Kv, KvAsRead, KvOp, Locks, RegisterOp, Registers, Value},
 };
 
@@ -40,6 +41,9 @@ pub enum Format {
 pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, Judgement), ParseError> {
     let text = Excerpt { file, line: 1, text };
     match json::kind(text)? {
+        Some(Kind::Lines) if json_lines::has_sets(text) => {
+            Ok((Format::JsonLines, judge_sets(text, &json_lines::parse_json_lines(text)?, options)?))
+        }
         Some(Kind::Lines) => {
             let history = json_lines::parse_json_lines(text)?;
             Ok((Format::JsonLines, check_keys(text, &history, options.initial, options)?))
@@ -63,9 +67,10 @@ pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, J
     }
 }
 
-/// Checks the events. The first call decides which model is used: locks, Porcupine's keys, or registers.
+/// Checks the events. The calls decide which model is used: sets, locks, Porcupine's keys, or registers.
 fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Format, Judgement), ParseError> {
     match events.iter().find(|event| event.phase == Phase::Invoke) {
+        _ if is_of_sets(events) => Ok((Format::Jepsen, judge_sets(text, &sets::history(events)?, options)?)),
         Some(first) if events::LOCK_FUNCTIONS.contains(&first.function) => {
             if options.initial.is_some() {
                 return Err(first.excerpt.expected("no `--initial` for a lock, which is free at first"));
@@ -85,6 +90,13 @@ fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Fo
             Ok((Format::Jepsen, judge(text, &model, &history, has_answer, options)?))
         }
     }
+}
+
+/// A counter also has the function `:add`, but its reads return a number.
+fn is_of_sets(events: &[Event]) -> bool {
+    let reads_number =
+        |event: &Event| event.function == "read" && event.value.is_some_and(|it| edn::integer(it.text).is_some());
+    events.iter().any(|event| event.function == "add") && !events.iter().any(reads_number)
 }
 
 fn check_keys(

@@ -1,4 +1,4 @@
-//! The sequential models: registers, a key-value store, locks, and etcd.
+//! The sequential models: registers, a key-value store, locks, sets, and etcd.
 //!
 //! In all models except etcd's, each key is a separate partition, so a model state describes a single key.
 pub mod etcd;
@@ -6,6 +6,7 @@ mod impossible;
 mod kv;
 mod lock;
 mod register;
+pub mod set;
 
 #[cfg(test)]
 pub use self::register::RegisterState;

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use detcd_history::{
-    CHANGE_TRACE, Change, ChangeKind, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperatorRequest,
-    Outcome, Phase, ProgramEvent, Queue, Text, Watched, WatcherId,
+    CHANGE_TRACE, Change, ChangeKind, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperationPhase,
+    OperatorRequest, Outcome, Phase, ProgramEvent, Queue, Text, Watched, WatcherId,
     node::{MemberId, Members, NodeEvent, Role, TraceId},
 };
 
@@ -185,6 +185,15 @@ fn program_event(event: &ProgramEvent) -> String {
         ProgramEvent::Left { check } => format!("leaves {check}"),
         ProgramEvent::Wrote { check, token } => format!("writes to {check} with token {token}"),
         ProgramEvent::Applied { check, what } => format!("applies {check} {what}"),
+        ProgramEvent::Listening { port } => format!("listens on port {port}"),
+        ProgramEvent::FileOp { operation, path } => {
+            format!("begins {operation} of {}", printable(path, PRINTED_CHARS_MAX))
+        }
+        ProgramEvent::Lost { what } => format!("loses {}", printable(what, usize::MAX)),
+        ProgramEvent::Operation { number, phase, text, .. } => {
+            let verb = if *phase == OperationPhase::Called { "calls" } else { "returns:" };
+            format!("#{number} {verb} {}", printable(text, PRINTED_CHARS_MAX))
+        }
         ProgramEvent::Failed { why, .. } => format!("fails the run: {why}"),
     }
 }

@@ -2,12 +2,16 @@
 //!
 //! - `outcome` sums up what the programs have achieved, and `reference` compares that with runs without faults.
 //! - `places` lists the writes and watches of a run without faults, at which a search then injects its faults.
+//!   `files` adds the operations on files.
+//! - `operations` checks the calls to a store that programs have printed.
 //! - `keys` has the checks that a scenario states about keys.
 //! - `met` tells which faults the programs have met.
 //!
 //! This module may use `describe`.
+mod files;
 mod keys;
 mod met;
+mod operations;
 mod outcome;
 mod places;
 mod reference;
@@ -17,8 +21,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use self::{
+    files::FilePlace,
     keys::{KeyCheck, KeyState},
     met::{Met, met},
+    operations::{HISTORY, check_printed_history, printed_history},
     outcome::Outcome,
     places::{Places, ProgramPlaces, Verb, WatchPlace, WritePlace},
     reference::{Difference, Reference},

@@ -1,10 +1,10 @@
-//! Lists the places at which a fault can hit a program: its writes, its watches and its leases.
+//! Lists the places at which a fault can hit a program: its writes, its watches, its leases and its files.
 use std::collections::BTreeMap;
 
 use detcd_history::{Access, Change, ChangeKind, Event, ProgramEvent, Stamped, Text, family_of, without_random_words};
 use serde::{Deserialize, Serialize};
 
-use super::Machines;
+use super::{FilePlace, Machines};
 
 /// A search aims at no more than this many writes that change similar keys in the same way.
 const ROUNDS_MAX: usize = 3;
@@ -23,6 +23,9 @@ pub struct ProgramPlaces {
     pub first_renewal_ms: Option<u64>,
     /// The longest TTL for which the program has asked.
     pub ttl_s: u64,
+    pub files: Vec<FilePlace>,
+    /// The time at which the program first listens on a port. `None` if it is no server.
+    pub listening_ms: Option<u64>,
 }
 
 /// Selects write calls. The number of a program's updates often depends on timing, so a call that creates or deletes is
@@ -112,6 +115,7 @@ impl Places {
             let reaches = |it: &WritePlace, own: &WritePlace| it.is_like(own.verb, &own.key) && it.count >= own.count;
             own.writes.retain(|own| other.writes.iter().any(|it| reaches(it, own)));
             own.watches.retain(|own| other.watches.iter().any(|it| it.key == own.key));
+            own.files.retain(|own| other.files.iter().any(|it| it.is(&own.operation, &own.path)));
             // Watches are opened side by side, so their order is luck, too.
             own.watches.sort_by(|one, next| one.key.cmp(&next.key));
             true
@@ -140,6 +144,8 @@ impl<'a> Seen<'a> {
                     Access::Watch(_) | Access::Other => {}
                 }
             }
+            ProgramEvent::FileOp { operation, path } => FilePlace::add(&mut places.files, operation, path, at_ms),
+            ProgramEvent::Listening { .. } => places.listening_ms = places.listening_ms.or(Some(at_ms)),
             ProgramEvent::Watching { key } => {
                 let key = before_random(&without_random_words(key)).to_owned();
                 let family = family_of(&key);

@@ -2,7 +2,6 @@
 //! faults and carries them out.
 use std::{path::Path, sync::Arc, time::Duration};
 
-use super::DiskStats;
 use crate::seed::{ChaCha8Rng, Seed};
 
 /// The paths to which a fault applies. Paths are absolute, such as `/data/wal`.
@@ -127,8 +126,20 @@ impl Faults {
         self.last
     }
 
-    pub fn sync_time(&mut self, drawn: Duration, stats: &mut DiskStats) -> Duration {
-        stats.slowed_syncs += u64::from(!self.slow.is_empty());
+    /// Makes operations fail with the `errno` in `error`.
+    pub fn add_error(&mut self, io: IoKind, span: FaultSpan, paths: Paths, error: i32) -> FaultId {
+        let id = self.next_id();
+        self.errors.push(ErrorFault { id, io, paths, span, error, affected: 0 });
+        id
+    }
+
+    pub fn add_slow_sync(&mut self, factor: u32, extra: Duration) -> FaultId {
+        let id = self.next_id();
+        self.slow.push(SlowSync { id, factor, extra, affected: 0 });
+        id
+    }
+
+    pub fn sync_time(&mut self, drawn: Duration) -> Duration {
         self.slow.iter_mut().fold(drawn, |time, slow| {
             slow.affected += 1;
             time.saturating_mul(slow.factor).saturating_add(slow.extra)

@@ -70,7 +70,8 @@ impl DiskState {
 
     fn draw_sync_duration(&mut self) -> Duration {
         let drawn = self.timing.sync.draw(&mut self.rng);
-        self.faults.sync_time(drawn, &mut self.stats)
+        self.stats.slowed_syncs += u64::from(!self.faults.slow.is_empty());
+        self.faults.sync_time(drawn)
     }
 
     /// Completes the operations on a file that are due.

@@ -1,10 +1,8 @@
 //! A machine's simulated disk, together with the file system and the kernel's page cache above it.
 //!
 //! Like a real system, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable
-//! (see `fsync(2)`). The model has four levels:
-//! - Sectors, the unit in which a disk writes: `medium` holds the durable bytes of files.
-//! - The page cache: `content.rs` holds the writes that are not durable yet, and decides what a power loss leaves of
-//!   them. The disk's own volatile write cache needs no model of its own, because an fsync flushes both caches.
+//! (see `fsync(2)`). The disk's own volatile write cache needs no model of its own, because an fsync flushes it, too.
+//! - Sectors and the page cache: the crate `detcd-disk` decides what a power loss leaves of a file.
 //! - Directory entries: `tree.rs` holds the names of files, which need an fsync of their directory.
 //! - Operations: `handle.rs` is what a process calls, `queue.rs` has those in flight, `dispatch.rs` times them, and
 //!   `ops.rs` performs them.
@@ -27,11 +25,9 @@
 //!   disk is used. The effects of one queue are reported in order. The observer is called with no lock held, so it may
 //!   call the disk.
 mod armed;
-mod content;
 mod dispatch;
 mod faults;
 mod handle;
-mod medium;
 mod ops;
 mod queue;
 mod report;
@@ -42,17 +38,17 @@ mod tree;
 
 use std::{io, mem, path::Path, sync::Arc, time::Duration};
 
+pub use detcd_disk::{BLOCK, SECTOR};
 use detcd_node::runtime::host::Disk;
 use parking_lot::Mutex;
 
 pub use self::{
-    armed::{FaultId, FaultSpan, IoKind, Paths},
+    armed::{FaultId, FaultSpan, Faults, IoKind, Paths},
     faults::{
         crash::Unsynced,
         damage::{BitRot, CorruptedRange},
         image::Image,
     },
-    medium::durable_file::{BLOCK, SECTOR},
     report::{DiskEvent, DiskObserver, DiskStats, StepKind},
 };
 use self::{handle::DiskHandle, state::DiskState};

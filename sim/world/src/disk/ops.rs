@@ -1,13 +1,13 @@
 //! The operations of the file system: what each does when it takes effect.
 use std::{io, path::Path};
 
+use detcd_disk::{BLOCK, SECTOR, sectors, units};
 use detcd_node::runtime::host::Open;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     DiskEvent, IoKind, StepKind,
     faults::operations::unreadable,
-    medium::durable_file::{BLOCK, SECTOR, sectors, units},
     queue::{DirOp, FileOp, HandleId, Reply},
     state::{DiskState, Inode, normalize},
     tree::FileId,

@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
+use detcd_disk::Content;
+
 use super::{
     DiskEvent, DiskStats, DiskTiming,
     armed::{Crash, Faults, Misdirections},
-    content::Content,
     queue::{DirOp, FileOp, HandleId, Queue},
     tree::{FileId, Tree},
 };

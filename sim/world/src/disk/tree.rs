@@ -1,24 +1,18 @@
-//! Directory entries: the names of files, which of them are durable, and what a power loss leaves of them.
+//! Directory entries: the names of files, and which of them are durable. A [`Journal`] decides what a sync and a power
+//! loss do to the others.
 //!
-//! A change of entries (a create, a rename or a remove) is pending until its directory is synced (see `fsync(2)`). A
-//! rename is atomic (see `rename(2)`). If it is between two directories, a sync of either makes it durable, because
-//! file systems write it as one journal transaction. A change whose sync has failed is marked clean. Later syncs skip a
-//! clean change, unless they make another change durable that depends on it.
-//!
-//! Invariants:
-//! - `live` is `durable` with all pending changes applied, in order.
-//! - A change depends on every earlier change of the same name. It can become durable, or survive a power loss, only if
-//!   those earlier changes do, too.
+//! Invariant: `live` is `durable` with all pending changes applied, in order.
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io, mem,
+    io,
     path::{Component, Path},
 };
+
+use detcd_disk::{DirId, Journal, Scope};
 
 use crate::seed::Rng;
 
 pub type FileId = u64;
-pub type DirId = u64;
 const ROOT: DirId = 0;
 /// Identifies an entry: its directory, and its name in it.
 type EntryKey = (DirId, String);
@@ -40,8 +34,6 @@ struct Dir {
 struct Change {
     unlink: Option<EntryKey>,
     link: Option<(EntryKey, Entry)>,
-    /// Whether a sync of this change has failed.
-    clean: bool,
 }
 
 /// The entries of each directory.
@@ -56,13 +48,13 @@ impl Change {
 #[derive(Clone)]
 pub struct Tree {
     dirs: BTreeMap<DirId, Dir>,
-    pending: Vec<Change>,
+    journal: Journal<Change>,
     last_dir: DirId,
 }
 
 impl Tree {
     pub fn new() -> Tree {
-        Tree { dirs: BTreeMap::from([(ROOT, Dir::default())]), pending: Vec::new(), last_dir: ROOT }
+        Tree { dirs: BTreeMap::from([(ROOT, Dir::default())]), journal: Journal::default(), last_dir: ROOT }
     }
 
     /// Everything that is durable.
@@ -81,7 +73,7 @@ impl Tree {
 
     /// Replaces all directories by those of `listing`. They are durable.
     pub fn restore(&mut self, listing: &Listing) {
-        self.pending.clear();
+        self.journal = Journal::default();
         let dir = |entries: &BTreeMap<String, Entry>| Dir { live: entries.clone(), durable: entries.clone() };
         self.dirs = listing.iter().map(|(id, entries)| (*id, dir(entries))).collect();
         self.dirs.entry(ROOT).or_default();
@@ -111,7 +103,7 @@ impl Tree {
     }
 
     pub fn has_pending(&self) -> bool {
-        !self.pending.is_empty()
+        self.journal.pending().len() > 0
     }
 
     /// Returns `(removed path, added path)` for each pending change, oldest first.
@@ -125,7 +117,7 @@ impl Tree {
         // A directory that was replaced by a rename has no path.
         let path = |(dir, name): &EntryKey| format!("{}/{name}", paths.get(dir).map_or("?", |path| path));
         let change = |change: &Change| (change.unlink.as_ref().map(path), change.link.as_ref().map(|(at, _)| path(at)));
-        self.pending.iter().map(change).collect()
+        self.journal.pending().map(change).collect()
     }
 
     pub fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
@@ -200,7 +192,8 @@ impl Tree {
     pub fn remove_durably(&mut self, path: &Path) -> io::Result<()> {
         let key = self.key(path)?;
         self.remove(path)?;
-        self.commit(|change| change.keys_touched().any(|of| *of == key));
+        let changes = self.journal.commit(|change| change.keys_touched().any(|of| *of == key));
+        self.make_durable(changes);
         Ok(())
     }
 
@@ -208,41 +201,39 @@ impl Tree {
     pub fn sync_dir(&mut self, path: &Path, durable: bool) -> io::Result<()> {
         let dir = self.dir(path)?;
         if durable {
-            self.commit(|change| !change.clean && change.keys_touched().any(|(of, _)| *of == dir));
+            let changes = self.journal.sync(dir);
+            self.make_durable(changes);
         }
         Ok(())
     }
 
     /// Marks the changes in this directory as clean, because its sync has failed.
     pub fn mark_clean(&mut self, dir: DirId) {
-        for change in &mut self.pending {
-            let is_in_dir = change.keys_touched().any(|(of, _)| *of == dir);
-            change.clean |= is_in_dir;
-        }
+        self.journal.mark_clean(dir);
     }
 
     pub fn sync_all(&mut self) {
-        self.commit(|_| true);
+        let changes = self.journal.commit(|_| true);
+        self.make_durable(changes);
     }
 
     /// Performs a power loss that keeps or undoes each pending change at random. Returns the number of changes that it
     /// undoes.
     pub fn lose_power(&mut self, rng: &mut impl Rng) -> u64 {
-        self.lose_power_keeping(&mut || rng.next_u64() >> 63 == 1)
+        let outcome = self.journal.lose_power(rng);
+        self.restart(outcome)
     }
 
-    /// Simulates a power loss. A pending change survives if `keep` returns true for it and all changes that it depends
-    /// on survive. `keep` is called for each change in order.
+    /// See [`Journal::lose_power_keeping`].
     pub fn lose_power_keeping(&mut self, keep: &mut impl FnMut() -> bool) -> u64 {
-        let (mut lost, mut lost_keys) = (0, BTreeSet::new());
-        for change in mem::take(&mut self.pending) {
-            if keep() && !change.keys_touched().any(|key| lost_keys.contains(key)) {
-                apply(&mut self.dirs, change, |dir| &mut dir.durable);
-            } else {
-                lost_keys.extend(change.keys_touched().cloned());
-                lost += 1;
-            }
-        }
+        let outcome = self.journal.lose_power_keeping(keep);
+        self.restart(outcome)
+    }
+
+    /// Applies the changes that have survived a power loss. Returns the number of the others.
+    fn restart(&mut self, outcome: Vec<(Change, bool)>) -> u64 {
+        let lost = outcome.iter().filter(|(_, survives)| !survives).count() as u64;
+        self.make_durable(outcome.into_iter().filter_map(|(change, survives)| survives.then_some(change)));
         for dir in self.dirs.values_mut() {
             dir.live.clone_from(&dir.durable);
         }
@@ -252,10 +243,10 @@ impl Tree {
     /// Returns all files that have a name, or could have one after a power loss. Also forgets the directories that
     /// neither have a name nor could have one.
     pub fn files(&mut self) -> BTreeSet<FileId> {
-        let keys = self.pending.iter().flat_map(Change::keys_touched);
+        let keys = self.journal.pending().flat_map(Change::keys_touched);
         let mut dirs: BTreeSet<DirId> = keys.map(|(dir, _)| *dir).chain([ROOT]).collect();
         let (mut files, mut next) = (BTreeSet::new(), Vec::from_iter(dirs.iter().copied()));
-        let pending: Vec<Entry> = self.pending.iter().filter_map(|change| Some(change.link.as_ref()?.1)).collect();
+        let pending: Vec<Entry> = self.journal.pending().filter_map(|change| Some(change.link.as_ref()?.1)).collect();
         let mut visit = |entry: &Entry, next: &mut Vec<DirId>| match *entry {
             Entry::File(file) => drop(files.insert(file)),
             Entry::Dir(dir) if dirs.insert(dir) => next.push(dir),
@@ -271,28 +262,25 @@ impl Tree {
     }
 
     fn change(&mut self, unlink: Option<EntryKey>, link: Option<(EntryKey, Entry)>) {
-        let change = Change { unlink, link, clean: false };
+        let change = Change { unlink, link };
+        let directory_at = |(dir, name): &EntryKey| match self.dirs[dir].live.get(name) {
+            Some(Entry::Dir(inner)) => Some(*inner),
+            _ => None,
+        };
+        let scope = Scope {
+            names: change.keys_touched().map(|(dir, name)| (*dir, name.as_bytes().into())).collect(),
+            removed_directory: change.keys_touched().last().and_then(directory_at),
+            moves_directory: match (&change.unlink, &change.link) {
+                (Some((from, _)), Some(((to, _), Entry::Dir(_)))) => from != to,
+                _ => false,
+            },
+        };
         apply(&mut self.dirs, change.clone(), |dir| &mut dir.live);
-        self.pending.push(change);
+        self.journal.push(change, scope);
     }
 
-    /// Makes the chosen changes durable, and those that they depend on.
-    fn commit(&mut self, chosen: impl Fn(&Change) -> bool) {
-        let mut needed = BTreeSet::new();
-        let mut all_chosen = vec![false; self.pending.len()];
-        for (is_chosen, change) in all_chosen.iter_mut().zip(&self.pending).rev() {
-            if chosen(change) || change.keys_touched().any(|key| needed.contains(key)) {
-                needed.extend(change.keys_touched().cloned());
-                *is_chosen = true;
-            }
-        }
-        for (is_chosen, change) in all_chosen.into_iter().zip(mem::take(&mut self.pending)) {
-            if is_chosen {
-                apply(&mut self.dirs, change, |dir| &mut dir.durable);
-            } else {
-                self.pending.push(change);
-            }
-        }
+    fn make_durable(&mut self, changes: impl IntoIterator<Item = Change>) {
+        changes.into_iter().for_each(|change| apply(&mut self.dirs, change, |dir| &mut dir.durable));
     }
 
     pub fn dir(&self, path: &Path) -> io::Result<DirId> {

@@ -8,9 +8,10 @@ use detcd_oracle::programs::{Places, ProgramPlaces, WatchPlace, WritePlace};
 use detcd_world::seed::Seed;
 use toml::{Table, Value};
 
+use super::stores;
 use crate::{
     programs::{
-        API_SERVER,
+        API_SERVER, Role,
         calls::{Moment, WriteTrigger},
     },
     scenario::Scenario,
@@ -32,11 +33,11 @@ const MIXED_MAX: u64 = 3;
 
 /// The faults of one run.
 #[derive(Debug, Clone, Default)]
-pub struct Attack(Vec<Entry>);
+pub struct Attack(pub(super) Vec<Entry>);
 
 /// An entry of a scenario's `faults`.
 #[derive(Debug, Clone)]
-struct Entry {
+pub(super) struct Entry {
     kind: &'static str,
     on: String,
     start: Start,
@@ -45,7 +46,7 @@ struct Entry {
 }
 
 #[derive(Debug, Clone)]
-enum Start {
+pub(super) enum Start {
     At(u64),
     When { cue: String, from_ms: u64 },
 }
@@ -63,12 +64,17 @@ struct Attacker<'a> {
 pub fn list(scenario: &Scenario, places: &Places) -> Vec<Attack> {
     let mut ranked: Vec<_> = attackers(scenario, places).flat_map(|attacker| attacker.all()).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, attack)| attack).filter(|attack| is_allowed(scenario, attack)).collect()
+    let all = ranked.into_iter().map(|(_, attack)| attack).chain(stores::list(scenario, places));
+    all.filter(|attack| is_allowed(scenario, attack)).collect()
 }
 
 /// Returns a random mixture of the attacks in `list`. With several API servers, it may also restart a program on a
 /// server that is behind.
 pub fn mixture(scenario: &Scenario, places: &Places, list: &[Attack], seed: Seed) -> Attack {
+    if scenario.cluster.nodes == 0 {
+        let Attack(series) = stores::series(scenario, places, seed);
+        return Attack(series.into_iter().filter(|entry| is_allowed(scenario, &Attack(vec![entry.clone()]))).collect());
+    }
     let mut draws = seed.draws();
     let stale: Vec<_> = attackers(scenario, places).flat_map(|attacker| attacker.stale_servers()).collect();
     let stale: Vec<_> = stale.into_iter().filter(|attack| is_allowed(scenario, attack)).collect();
@@ -82,7 +88,7 @@ pub fn mixture(scenario: &Scenario, places: &Places, list: &[Attack], seed: Seed
 fn attackers<'a>(scenario: &'a Scenario, places: &'a Places) -> impl Iterator<Item = Attacker<'a>> {
     let api_servers = scenario.programs.kubernetes.as_ref().map_or(0, |kubernetes| kubernetes.api_servers);
     let programs = scenario.programs.search.iter().flat_map(|search| &search.on);
-    programs.filter_map(move |program| {
+    programs.filter(|_| scenario.cluster.nodes > 0).filter_map(move |program| {
         // An operator that only starts and renews its lease has done nothing that a fault could spoil.
         let places = places.0.get(program).filter(|places| api_servers == 0 || !places.writes.is_empty())?;
         Some(Attacker { program, places, run_ms: scenario.run_ms, api_servers })
@@ -196,12 +202,12 @@ fn cue(moment: Moment, WritePlace { verb, key, count, .. }: &WritePlace) -> Stri
 }
 
 impl Entry {
-    fn new(kind: &'static str, on: &str, start: Start, duration_ms: u64) -> Entry {
+    pub(super) fn new(kind: &'static str, on: &str, start: Start, duration_ms: u64) -> Entry {
         const HOUR_MS: u64 = 3_600_000;
         Entry { kind, on: on.to_owned(), start, duration_ms: duration_ms.min(HOUR_MS), fields: Vec::new() }
     }
 
-    fn with(mut self, field: &'static str, value: impl Into<Value>) -> Entry {
+    pub(super) fn with(mut self, field: &'static str, value: impl Into<Value>) -> Entry {
         self.fields.push((field, value.into()));
         self
     }
@@ -238,9 +244,13 @@ impl fmt::Display for Attack {
         let describe = |Entry { kind, on, start, duration_ms, fields }: &Entry| {
             let start = match start {
                 Start::At(at_ms) => format!("at {:.1} s", *at_ms as f64 / 1e3),
-                Start::When { cue, .. } => cue.clone(),
+                Start::When { cue, from_ms: 0 } => cue.clone(),
+                Start::When { cue, from_ms } => format!("{cue}, from {:.1} s on", *from_ms as f64 / 1e3),
             };
-            let fields: String = fields.iter().map(|(name, value)| format!(", {name} = {value}")).collect();
+            // `by` is left out if it only repeats the target.
+            let fields =
+                fields.iter().filter(|(name, value)| *name != "by" || value.as_str() != Some(Role::split(on).0));
+            let fields: String = fields.map(|(name, value)| format!(", {name} = {value}")).collect();
             format!("{kind} on {on} {start}, for {:.1} s{fields}", *duration_ms as f64 / 1e3)
         };
         f.write_str(&self.0.iter().map(describe).collect::<Vec<_>>().join("; and "))

@@ -1,9 +1,10 @@
 //! Makes the plan of a scenario with `[search]` or `[compare]`. Both need a *survey*, which is what two runs without
 //! faults have shown.
 //!
-//! The seed chooses the faults from the list in `faults.rs`. They are then written into the scenario, so the run and
-//! its repro file are ordinary ones.
+//! The seed chooses the faults from the list in `faults.rs`, to which `stores.rs` adds the faults for programs that
+//! store data themselves. They are then written into the scenario, so the run and its repro file are ordinary ones.
 mod faults;
+mod stores;
 mod survey;
 
 use std::sync::Arc;
@@ -21,12 +22,15 @@ const POSITIONS: u64 = 1_000_000;
 
 /// Like [`Plan::new`], but first makes a survey if the scenario needs one.
 pub fn plan(scenario: Scenario, seed: u64) -> Plan {
-    if scenario.programs.compare.is_none() {
+    if scenario.programs.compare.is_none() && scenario.programs.search.is_none() {
         return Plan::new(scenario, seed);
     }
     let survey = match Survey::of(&scenario) {
         Ok(survey) => survey,
-        Err(why) => return Plan { reference: Err(why), ..Plan::new(with_faults(&scenario, None), seed) },
+        Err(why) => {
+            let plan = Plan::new(with_faults(&scenario, None), seed);
+            return Plan { search_failure: Some(why.clone()), reference: Err(why), ..plan };
+        }
     };
     let list = scenario.programs.search.as_ref().map(|_| faults::list(&scenario, &survey.places));
     let reference = Ok(Arc::new(survey.reference));
@@ -37,13 +41,14 @@ pub fn plan(scenario: Scenario, seed: u64) -> Plan {
         Some(Some(attack)) => attack.clone(),
         Some(None) => faults::mixture(&scenario, &survey.places, &list, Seed(seed).child("mixture", 0)),
     };
-    let reference = if list.is_empty() { Err(NO_PLACES.into()) } else { reference };
+    let search_failure = list.is_empty().then(|| NO_PLACES.to_owned());
+    let reference = search_failure.clone().map_or(reference, Err);
     let choice = Some(Choice { position, faults: list.len() as u64 });
-    Plan { reference, choice, ..Plan::new(with_faults(&scenario, Some(attack)), seed) }
+    Plan { reference, choice, search_failure, ..Plan::new(with_faults(&scenario, Some(attack)), seed) }
 }
 
 const NO_PLACES: &str = "the search has found no place for a fault, because without faults the programs make no call \
-    to etcd, or write no object of Kubernetes. `run --seed 0 --log programs=info` shows what they print";
+    to etcd, write no object of Kubernetes, and keep no data of their own. `run --seed 0 --log programs=info` shows what they print";
 
 /// Lists the faults of a search, each with its seed.
 ///
@@ -62,7 +67,9 @@ pub fn describe(scenario: &Scenario) -> Result<String, String> {
 fn with_faults(scenario: &Scenario, attack: Option<Attack>) -> Scenario {
     let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
     table.remove("search");
-    table.entry("compare").or_insert(Table::new().into());
+    if scenario.programs.compare.is_some() {
+        table.entry("compare").or_insert(Table::new().into());
+    }
     if let Some(attack) = attack {
         table.insert("faults".into(), attack.into_entries());
         // In a mixture, one fault may keep the program from reaching the place of another.

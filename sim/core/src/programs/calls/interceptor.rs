@@ -216,6 +216,24 @@ impl Waiter {
     }
 }
 
+impl Moment {
+    /// Reads a text of the form `before|after WORD [COUNT]`, and returns its moment and its count.
+    pub(in crate::programs) fn read(text: &str) -> Option<(Moment, u64)> {
+        let (word, count) = match text.split_whitespace().collect::<Vec<_>>()[..] {
+            [word, _] => (word, 1),
+            [word, _, count] => (word, count.parse().ok().filter(|count| *count > 0)?),
+            _ => return None,
+        };
+        [Moment::Before, Moment::After].into_iter().find(|moment| moment.to_string() == word).zip(Some(count))
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Moment::Before { "before" } else { "after" })
+    }
+}
+
 impl WriteTrigger {
     /// Returns `None` if the text is not about a write.
     ///
@@ -225,24 +243,18 @@ impl WriteTrigger {
         let (verb, word, before_key) =
             text.split_whitespace().take(2).find_map(|word| VERBS.into_iter().find(|verb| verb.1 == word))?;
         let (head, key) = text.split_once(before_key).unwrap_or((text, ""));
-        let read = || {
-            let (moment, count) = match head.split_whitespace().collect::<Vec<_>>()[..] {
-                [moment, _] => (moment, 1),
-                [moment, _, count] => (moment, count.parse().ok().filter(|count| *count > 0)?),
-                _ => return None,
-            };
-            let moment = match moment {
-                "before" => Moment::Before,
-                "after" => Moment::After,
-                _ => return None,
-            };
-            Some(WriteTrigger { program: program.into(), moment, verb, count, key: key.into() })
-        };
+        let trigger = Moment::read(head).map(|(moment, count)| WriteTrigger {
+            program: program.into(),
+            moment,
+            verb,
+            count,
+            key: key.into(),
+        });
         let preposition = before_key.trim();
         let expected = format!(
             "expected before|after {word} [COUNT] [{preposition} KEY], such as `after {word} 2 {preposition} jobs/`"
         );
-        Some(read().ok_or(expected))
+        Some(trigger.ok_or(expected))
     }
 }
 
@@ -250,7 +262,7 @@ impl WriteTrigger {
 impl fmt::Display for WriteTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, word, before_key) = VERBS.into_iter().find(|verb| verb.0 == self.verb).expect("each verb has a word");
-        write!(f, "{} {word}", if self.moment == Moment::Before { "before" } else { "after" })?;
+        write!(f, "{} {word}", self.moment)?;
         if self.count > 1 {
             write!(f, " {}", self.count)?;
         }

@@ -2,9 +2,11 @@
 //! run at once.
 //!
 //! `patterns.rs` reads a scenario's checks. `output.rs` feeds printed lines to them, and `assertions.rs` reads the
-//! assertions of Antithesis's SDK. `comparison.rs` compares a run with the runs without faults.
+//! assertions of Antithesis's SDK. `operations.rs` reads a printed history. `comparison.rs` compares a run with the
+//! runs without faults.
 pub(super) mod assertions;
 pub(super) mod comparison;
+mod operations;
 pub(super) mod output;
 pub(super) mod patterns;
 

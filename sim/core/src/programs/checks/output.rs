@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 use super::{
     Checks, Kind,
     assertions::Assertions,
+    operations::Operations,
     patterns::{Meaning, Pattern},
 };
-use crate::programs::log::Log;
+use crate::programs::{calls::shorten, leaders::Leaders, log::Log};
 
 /// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
 pub const MARK: &str = "@detcd ";
 const MARKS: &str = "enter NAME [HOLDER], leave NAME [HOLDER], write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, \
-    note TEXT. Each placeholder is one word, except WHY and TEXT";
+    note TEXT, or a JSON object of a history. Each placeholder is one word, except WHY and TEXT";
 
 pub struct Reader {
     /// The scenario's patterns. The flag is set once a line has matched the pattern.
@@ -28,6 +29,8 @@ pub struct Reader {
     /// The last printed line whose timing matters to a check: `(instance that printed it, meaning, time)`.
     last: Mutex<Option<(String, Meaning, Duration)>>,
     assertions: Assertions,
+    operations: Mutex<Operations>,
+    leaders: Leaders,
     checks: Checks,
     log: Log,
 }
@@ -46,7 +49,7 @@ pub struct Line<'a> {
 }
 
 impl Reader {
-    pub fn new(patterns: Vec<Pattern>, checks: Checks, log: Log) -> Reader {
+    pub fn new(patterns: Vec<Pattern>, checks: Checks, leaders: Leaders, log: Log) -> Reader {
         for (kind, name) in patterns.iter().filter_map(|pattern| check_of(&pattern.meaning)) {
             checks.find(kind, name);
         }
@@ -56,6 +59,8 @@ impl Reader {
             compared: Mutex::new(0),
             last: Mutex::default(),
             assertions: Assertions::new(log.clone()),
+            operations: Mutex::default(),
+            leaders,
             checks,
             log,
         }
@@ -70,6 +75,7 @@ impl Reader {
         let counts = |meaning: &Meaning| thread.is_some() || matches!(meaning, Meaning::Fail | Meaning::Note);
         if let Some(mark) = find_mark(line) {
             match parse_mark(mark) {
+                None if thread.is_some() && mark.trim_start().starts_with('{') => self.read_operation(instance, mark),
                 Some((Meaning::Enter(name), "")) if let Some(thread) = thread => {
                     self.feed(instance, &Meaning::EnterAs(name), &thread.to_string(), line)
                 }
@@ -83,6 +89,7 @@ impl Reader {
                     .give_up(format!("{instance} prints {line:?}; expected one of these after {MARK:?}: {MARKS}")),
             }
         }
+        self.leaders.read(instance, line);
         for (pattern, has_matched) in &mut *self.patterns.lock() {
             if pattern.program.as_ref().map_or(is_infrastructure, |only| only != program && only != instance) {
                 continue;
@@ -95,6 +102,13 @@ impl Reader {
                     self.feed(instance, &pattern.meaning, group.map_or(line, |group| group.as_str()), line);
                 }
             }
+        }
+    }
+
+    fn read_operation(&self, machine: &str, mark: &str) {
+        match self.operations.lock().read(machine, mark) {
+            Ok(event) => self.log.record(machine, event),
+            Err(expected) => self.log.give_up(format!("{machine} prints {MARK}{}; expected {expected}", shorten(mark))),
         }
     }
 
@@ -148,6 +162,8 @@ impl Reader {
     /// Records that the process of this instance has ended.
     pub fn ended(&self, instance: &str) {
         self.checks.leave_all(instance);
+        self.operations.lock().ended(instance);
+        self.leaders.ended(instance);
     }
 
     /// Fails the run if a required line has not been printed.

@@ -3,6 +3,7 @@
 //! end too.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+mod files;
 mod processes;
 
 use std::{
@@ -11,7 +12,10 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     pin::pin,
     rc::Rc,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -30,7 +34,9 @@ pub use self::processes::GuestProcess;
 use super::{
     calls::Calls,
     checks::output::{Line, Reader, is_panic},
+    disk::GuestDisk,
     host::{Host, Hosts},
+    leaders::Leaders,
     log::Log,
     options::{OnExit, ProgramOptions},
     store::StoreLog,
@@ -61,6 +67,8 @@ pub struct Setup {
     pub calls: Calls,
     pub store: StoreLog,
     pub balancer: Balancer,
+    pub disk: GuestDisk,
+    pub leaders: Leaders,
 }
 
 /// The command and the disk with which a guest starts, or the reason why it cannot start.
@@ -70,6 +78,7 @@ struct Shared {
     setup: Setup,
     /// Owns the tasks that outlive a process.
     machine: Process,
+    is_server: Arc<AtomicBool>,
     state: Mutex<State>,
 }
 
@@ -109,7 +118,7 @@ impl Guest {
     pub(super) fn new(setup: Setup, launch: Launch) -> Guest {
         setup.net.kill(setup.address.into());
         let state = Mutex::new(State { launch: Some(launch), ..State::default() });
-        Guest(Arc::new(Shared { setup, machine: Process::empty(), state }))
+        Guest(Arc::new(Shared { setup, machine: Process::empty(), is_server: Arc::default(), state }))
     }
 
     pub fn name(&self) -> &str {
@@ -119,6 +128,21 @@ impl Guest {
     /// Whether this is the name of the guest or of its program.
     pub fn is_called(&self, name: &str) -> bool {
         self.name() == name || self.0.setup.options.name == name
+    }
+
+    /// Whether the machine has listened on a TCP port.
+    pub fn is_server(&self) -> bool {
+        self.0.is_server.load(Relaxed)
+    }
+
+    /// Whether the machine leads its program. `None` if the program has no leader now.
+    pub fn leads(&self) -> Option<bool> {
+        let Setup { leaders, options, .. } = &self.0.setup;
+        leaders.of(&options.name).map(|leader| leader == self.name())
+    }
+
+    pub fn disk(&self) -> &GuestDisk {
+        &self.0.setup.disk
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -197,6 +221,7 @@ impl Guest {
             Some(Err(why)) => return log.give_up(format!("{name} does not start: {why}")),
         };
         state.starts += 1;
+        self.disk().process_started();
         let control = Control::default();
         let process = Process::start(self.clone().run(command, disk, control.clone(), state.starts));
         state.running = Some(Running {
@@ -220,6 +245,8 @@ impl Guest {
             address: *address,
             clock: clock.clone(),
             net: net.sockets((*address).into()),
+            disk: self.disk().clone(),
+            is_server: self.0.is_server.clone(),
             hosts: hosts.clone(),
             calls: calls.clone(),
             balancer: balancer.clone(),
@@ -251,7 +278,8 @@ impl Guest {
         reader.read(read);
         let mut state = self.0.state.lock();
         let Some(running) = &mut state.running else { return };
-        if !running.has_panicked && !options.may_panic && output == Output::Stderr && is_panic(line) {
+        let may_panic = || options.may_panic || self.disk().excuses_exit();
+        if !running.has_panicked && output == Output::Stderr && is_panic(line) && !may_panic() {
             running.has_panicked = true;
             running.lines.clear();
             let guest = self.clone();
@@ -295,7 +323,9 @@ impl Guest {
             return;
         }
         let is_listed = matches!(exit, Exit::Code(code) if options.exit_codes.contains(&(code as u64)));
+        let restart = || self.start_at(SimTime::current().now() + Duration::from_millis(options.restart_ms));
         match options.on_exit {
+            on_exit if (on_exit == OnExit::Fail || !is_listed) && self.disk().excuses_exit() => restart(),
             OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
             _ if !is_listed => self.fail(
                 format!("{name} ends with {exit}, but exit_codes allows only {:?}", options.exit_codes),
@@ -304,9 +334,7 @@ impl Guest {
             on_exit => {
                 self.0.state.lock().checked_exits += u64::from(exit == Exit::Code(0) || on_exit == OnExit::Done);
                 match on_exit {
-                    OnExit::Restart => {
-                        self.start_at(SimTime::current().now() + Duration::from_millis(options.restart_ms))
-                    }
+                    OnExit::Restart => restart(),
                     _ => self.0.state.lock().is_done = true,
                 }
             }
@@ -329,13 +357,6 @@ impl Guest {
     pub fn kill(&self) -> bool {
         self.0.setup.net.kill(self.address());
         self.end_process("is killed").is_some()
-    }
-
-    /// Cuts the machine's power. Its connections are not closed, and its files stay as they are. Returns whether there
-    /// was a process.
-    pub fn power_off(&self) -> bool {
-        self.0.setup.net.power_off(self.address());
-        self.end_process("loses power").is_some()
     }
 
     /// Sends SIGTERM. If the process then ends, only [`Guest::release`] or [`Guest::start`] starts the next one.

@@ -4,7 +4,7 @@ use std::{
     fmt,
 };
 
-use detcd_history::{Nanos, ProgramEvent, Text};
+use detcd_history::{Nanos, OperationPhase, ProgramEvent, Text};
 
 #[derive(Default)]
 pub struct Programs(BTreeMap<Text, Program>);
@@ -17,6 +17,8 @@ struct Program {
     tokens: BTreeMap<Text, i64>,
     /// Requests without an answer, by the number of their call.
     calls: BTreeMap<u64, String>,
+    /// The calls of a printed history that have not ended, by their numbers.
+    operations: BTreeMap<u64, String>,
     watches: Vec<Text>,
     last_line: Option<String>,
 }
@@ -32,6 +34,7 @@ impl Programs {
             ProgramEvent::Ended { how } => {
                 program.process = format!("{how} at {at}");
                 program.calls.clear();
+                program.operations.clear();
             }
             ProgramEvent::Printed { line } => program.last_line = Some(format!("at {at}: {}", line.escape_debug())),
             ProgramEvent::Call { number, peer, request, .. } => {
@@ -40,6 +43,10 @@ impl Programs {
             ProgramEvent::Answer { number, .. } | ProgramEvent::CallFailed { number, .. } => {
                 drop(program.calls.remove(number))
             }
+            ProgramEvent::Operation { number, phase: OperationPhase::Called, text, .. } => {
+                program.operations.insert(*number, format!("#{number} since {at}: {}", text.escape_debug()));
+            }
+            ProgramEvent::Operation { number, .. } => drop(program.operations.remove(number)),
             ProgramEvent::Entered { check } => drop(program.inside.insert(check.clone())),
             ProgramEvent::Left { check } => drop(program.inside.remove(check)),
             ProgramEvent::Wrote { check, token } => drop(program.tokens.insert(check.clone(), *token)),
@@ -55,6 +62,9 @@ impl Programs {
             | ProgramEvent::Asserted { .. }
             | ProgramEvent::Disconnected { .. }
             | ProgramEvent::Applied { .. }
+            | ProgramEvent::Listening { .. }
+            | ProgramEvent::FileOp { .. }
+            | ProgramEvent::Lost { .. }
             | ProgramEvent::Failed { .. } => {}
         }
     }
@@ -69,7 +79,11 @@ impl fmt::Display for Programs {
                 .tokens
                 .iter()
                 .try_for_each(|(check, token)| writeln!(f, "  wrote     to {check} with token {token}"))?;
-            program.calls.values().try_for_each(|call| writeln!(f, "  open call {call}"))?;
+            program
+                .calls
+                .values()
+                .chain(program.operations.values())
+                .try_for_each(|call| writeln!(f, "  open call {call}"))?;
             program.watches.iter().try_for_each(|key| writeln!(f, "  watches   {key}"))?;
             program.last_line.iter().try_for_each(|line| writeln!(f, "  printed   {line}"))?;
         }

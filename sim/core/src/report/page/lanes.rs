@@ -2,7 +2,7 @@
 //! timeline. If the end of a span is 0, the span does not end.
 use std::collections::BTreeMap;
 
-use detcd_history::{Event, ProgramEvent, Stamped, Text};
+use detcd_history::{Event, OperationPhase, ProgramEvent, Stamped, Text};
 use serde::Serialize;
 
 #[derive(Default, Serialize)]
@@ -17,9 +17,16 @@ pub struct Lane {
     holds: Vec<Hold>,
     printed: Vec<usize>,
     disconnected: Vec<usize>,
-    /// Maps the number of each call that is waiting for an answer to its index in `calls`.
+    /// Maps each call that is waiting for an answer to its index in `calls`.
     #[serde(skip)]
-    open: BTreeMap<u64, usize>,
+    open: BTreeMap<CallId, usize>,
+}
+
+/// The calls that the simulator observes and those that a program prints are numbered separately.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum CallId {
+    Observed(u64),
+    Printed(u64),
 }
 
 /// A period in which the program is inside an exclusive section, or holds the newest fencing token of a check.
@@ -68,14 +75,15 @@ impl Lane {
                 std::mem::take(&mut self.open).into_values().for_each(|call| self.calls[call][1] = at);
             }
             ProgramEvent::Printed { .. } => self.printed.push(at),
-            ProgramEvent::Call { number, .. } => {
-                self.open.entry(*number).or_insert_with(|| {
-                    self.calls.push([at, 0, 2]);
-                    self.calls.len() - 1
-                });
-            }
-            ProgramEvent::Answer { number, .. } => self.end_call(*number, at, 0),
-            ProgramEvent::CallFailed { number, .. } => self.end_call(*number, at, 1),
+            ProgramEvent::Call { number, .. } => self.begin_call(CallId::Observed(*number), at),
+            ProgramEvent::Answer { number, .. } => self.end_call(CallId::Observed(*number), at, 0),
+            ProgramEvent::CallFailed { number, .. } => self.end_call(CallId::Observed(*number), at, 1),
+            ProgramEvent::Operation { number, phase, .. } => match phase {
+                OperationPhase::Called => self.begin_call(CallId::Printed(*number), at),
+                OperationPhase::Succeeded => self.end_call(CallId::Printed(*number), at, 0),
+                OperationPhase::Failed => self.end_call(CallId::Printed(*number), at, 1),
+                OperationPhase::Unknown => self.end_call(CallId::Printed(*number), at, 2),
+            },
             ProgramEvent::NotConnected { .. } | ProgramEvent::Disconnected { .. } => self.disconnected.push(at),
             ProgramEvent::Entered { check } => {
                 self.holds.push(Hold { check: check.clone(), token: None, begin: at, end: 0 })
@@ -94,12 +102,22 @@ impl Lane {
             | ProgramEvent::LeaseExpired { .. }
             | ProgramEvent::Asserted { .. }
             | ProgramEvent::Applied { .. }
+            | ProgramEvent::Listening { .. }
+            | ProgramEvent::FileOp { .. }
+            | ProgramEvent::Lost { .. }
             | ProgramEvent::Failed { .. } => {}
         }
     }
 
-    fn end_call(&mut self, number: u64, at: usize, outcome: usize) {
-        match self.open.remove(&number) {
+    fn begin_call(&mut self, id: CallId, at: usize) {
+        self.open.entry(id).or_insert_with(|| {
+            self.calls.push([at, 0, 2]);
+            self.calls.len() - 1
+        });
+    }
+
+    fn end_call(&mut self, id: CallId, at: usize, outcome: usize) {
+        match self.open.remove(&id) {
             Some(call) => self.calls[call][1..].copy_from_slice(&[at, outcome]),
             None => self.calls.push([at, at, outcome]),
         }

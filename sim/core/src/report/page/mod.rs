@@ -160,7 +160,7 @@ pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Re
     let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_heartbeat()).collect();
     let programs = lanes::of_programs(&events);
     let data = Data {
-        folds_members: !programs.is_empty() && symptoms(run).iter().all(|symptom| symptom.is_of_program(run)),
+        folds_members: !programs.is_empty() && symptoms(run).iter().all(|symptom| symptom.spares_members(run)),
         programs,
         claim,
         summary,

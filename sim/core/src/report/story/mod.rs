@@ -17,7 +17,7 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::{Index, PersistId, RequestId},
 };
-use detcd_history::{Event, NodeNumber, OpId, Stamped};
+use detcd_history::{Event, NodeNumber, OpId, ProgramEvent, Stamped};
 use detcd_oracle::{
     checkers::Violation,
     describe::{self, Subject},
@@ -60,6 +60,7 @@ pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
         Event::Call { op, .. } | Event::Return { op, .. } => {
             [violation.call, violation.contradicted].contains(&Some(op)) || violation.events.contains(&stamped.sequence)
         }
+        Event::Program { what: ProgramEvent::Operation { .. }, .. } => violation.events.contains(&stamped.sequence),
         _ => false,
     };
     history.iter().filter(is_part).map(|stamped| stamped.sequence).collect()
@@ -86,12 +87,13 @@ fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
 }
 
 /// Builds a story around the events with the sequence numbers `events`. Adds the events of related leases, the starts
-/// of faults that were active meanwhile, and the last two leader elections.
+/// of faults that were active meanwhile, what they did to programs, and the last two leader elections.
 fn of_calls<'a>(history: &'a [Stamped], events: &[u64], lease: Option<i64>) -> Vec<&'a Stamped> {
     let mut numbers: BTreeSet<_> = events.iter().copied().collect();
     numbers.extend(touched::leases(history, &numbers, lease, true));
     let Some(begin) = numbers.first().copied() else { return Vec::new() };
     numbers.extend(touched::faults(history, begin, None));
+    numbers.extend(programs::turns_of_machines(&history[begin as usize..]));
     let is_elected = |stamped: &&Stamped| {
         matches!(&stamped.event, Event::Node { event: NodeEvent::RoleChanged { role: Role::Leader, .. }, .. })
     };

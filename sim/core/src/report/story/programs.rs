@@ -45,6 +45,15 @@ pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
+/// Returns the numbers of the events in which programs start, end or lose data, and those of their notes.
+pub fn turns_of_machines(events: &[Stamped]) -> impl Iterator<Item = u64> {
+    use ProgramEvent::{Ended, Lost, Started};
+    let is_turn = |it: &&Stamped| {
+        matches!(it.event, Event::Program { what: Started | Ended { .. } | Lost { .. }, .. } | Event::Note { .. })
+    };
+    events.iter().filter(is_turn).map(|stamped| stamped.sequence)
+}
+
 /// Returns the programs that the text of the failure names.
 fn named_programs<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> BTreeSet<&'a Text> {
     let why = match history.get(before.len()).map(|stamped| &stamped.event) {
@@ -139,7 +148,13 @@ fn is_turning_point(event: &Event) -> bool {
         Event::Program { what, .. } => {
             matches!(
                 what,
-                Ended { .. } | Entered { .. } | Left { .. } | Wrote { .. } | LeaseExpired { .. } | WatchBehind { .. }
+                Ended { .. }
+                    | Lost { .. }
+                    | Entered { .. }
+                    | Left { .. }
+                    | Wrote { .. }
+                    | LeaseExpired { .. }
+                    | WatchBehind { .. }
             )
         }
         Event::Note { .. } | Event::Fault { .. } => true,

@@ -14,7 +14,8 @@ use crate::{fields::Fields, monitor::target::NODES_MAX};
 /// two heartbeats are lost.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 
-const NODES_DOC: &str = "The cluster starts with this many members. Their machines are called `n1`, `n2` and so on.";
+const NODES_DOC: &str = "The cluster starts with this many members. Their machines are called `n1`, `n2` and so on. \
+    With 0 there is no cluster, and the scenario has only its programs.";
 const SPARES_DOC: &str = "This many further machines start without a member. Faults such as `add_member` need a spare \
     machine. There can be at most seven machines in all.";
 const HEARTBEAT_DOC: &str = "The leader sends heartbeats at this interval, as with `--heartbeat-interval`.";
@@ -53,10 +54,12 @@ const RECORDED_DOC: &str = "Each member has a flight recorder with this much mem
 
 impl Cluster {
     pub(super) fn read(fields: &mut Fields) -> Cluster {
-        let nodes = fields.number("nodes", NODES_DOC, 1..=NODES_MAX, 3);
+        let nodes = fields.number("nodes", NODES_DOC, 0..=NODES_MAX, 3);
         let spares_max = NODES_MAX - nodes.min(NODES_MAX);
         let spares = fields.number("spares", SPARES_DOC, 0..=NODES_MAX, 0);
-        if spares > spares_max {
+        if nodes == 0 && spares > 0 {
+            fields.wrong("spares", "there is no cluster that a spare machine could join; expected 0");
+        } else if spares > spares_max {
             let expected = format!("expected at most {spares_max}, because there are at most {NODES_MAX} machines");
             fields.wrong("spares", expected);
         }
@@ -110,13 +113,17 @@ impl Cluster {
 
 impl Disk {
     pub(super) fn read(fields: &mut Fields) -> Disk {
-        let sync_us_min = fields.number("sync_us_min", "An fsync takes at least this long.", 0..=1_000_000, 150);
-        let doc = "An fsync takes this long on average. The value must be at least `sync_us_min`.";
+        let sync_us_min =
+            fields.number("sync_us_min", "An fsync of a member takes at least this long.", 0..=1_000_000, 150);
+        let doc = "An fsync of a member takes this long on average. The value must be at least `sync_us_min`.";
         let sync_us_mean = fields.number("sync_us_mean", doc, 0..=1_000_000, 400);
         if sync_us_mean < sync_us_min {
             fields.wrong("sync_us_mean", format!("expected at least sync_us_min = {sync_us_min}"));
         }
-        Disk { sync_us_min, sync_us_mean }
+        let doc = "If true, a program's fsync of a new file also makes the file's name durable, as it does on ext4, XFS \
+                   and Btrfs. Linux does not promise that, so by default the name needs an fsync of its directory. A \
+                   rename or a removal always does.";
+        Disk { sync_us_min, sync_us_mean, fsync_saves_name: fields.flag("fsync_saves_name", doc, false) }
     }
 }
 

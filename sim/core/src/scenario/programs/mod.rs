@@ -10,7 +10,7 @@ pub use self::search::{Compare, Search};
 use crate::{
     fields::Fields,
     monitor::target::TARGETS,
-    programs::{KubernetesOptions, MANAGER, PROGRAMS_MAX, Pattern, ProgramOptions},
+    programs::{KubernetesOptions, MANAGER, PROGRAMS_MAX, Pattern, ProgramOptions, Role},
 };
 
 /// The names that programs may not have, because reports use them for other things.
@@ -34,7 +34,7 @@ pub struct ProgramList {
 }
 
 impl ProgramList {
-    pub(super) fn read(fields: &mut Fields, run_ms: u64) -> ProgramList {
+    pub(super) fn read(fields: &mut Fields, run_ms: u64, has_members: bool) -> ProgramList {
         let doc = "With this table, which can be empty, a Kubernetes control plane runs on the cluster. Your programs \
                    find it through the variable `KUBECONFIG`. Its parts are the programs `apiserver` and \
                    `controller-manager`, which faults and checks can name. The defaults of `run_ms` and \
@@ -55,7 +55,10 @@ impl ProgramList {
         let manager = Vec::from_iter(list.kubernetes.iter().filter(|it| it.has_manager).map(|_| MANAGER.to_owned()));
         list.search =
             Search::read(fields, &[&own[..], &manager].concat(), if own.is_empty() { &manager } else { &own });
-        list.compare = Compare::read(fields);
+        list.compare = Compare::read(fields).filter(|_| has_members);
+        if !has_members {
+            list.check_without_members(fields);
+        }
         if list.is_empty() && fields.is_set("compare") {
             fields.wrong("compare", "there is no program to compare; add `[[programs]]`");
         }
@@ -64,6 +67,18 @@ impl ProgramList {
             sets this field, because the file is not saved next to its scenario.";
         list.folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
         list
+    }
+
+    fn check_without_members(&self, fields: &Fields) {
+        if self.is_empty() {
+            fields.wrong("cluster", "a scenario with cluster.nodes = 0 needs programs; add `[[programs]]`");
+        }
+        for name in ["kubernetes", "workload", "calls", "compare"].into_iter().filter(|name| fields.is_set(name)) {
+            fields.wrong(name, "this needs members; remove it, or set cluster.nodes to at least 1");
+        }
+        if !self.key_checks.is_empty() {
+            fields.wrong("checks", "`always` and `finally` check the keys of members, and this scenario has none");
+        }
     }
 
     fn read_programs(&self, fields: &mut Fields, run_ms: u64) -> Vec<ProgramOptions> {
@@ -104,6 +119,12 @@ impl ProgramList {
     /// The names of the programs and of their machines.
     pub fn names(&self) -> Vec<String> {
         self.with_control_plane().flat_map(|program| program.names()).collect()
+    }
+
+    /// The names that a fault's `on` can have: those of the programs and of their machines, and those with a role.
+    pub fn targets(&self) -> Vec<String> {
+        let with_roles = self.with_control_plane().flat_map(|program| Role::targets(&program).collect::<Vec<_>>());
+        self.names().into_iter().chain(with_roles).collect()
     }
 
     /// The names of the control plane's programs and of their machines.

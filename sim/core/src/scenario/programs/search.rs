@@ -2,7 +2,7 @@
 use crate::fields::{Fields, spelling};
 
 /// The kinds of faults that a search injects.
-pub const SEARCHED_KINDS: [&str; 9] = [
+pub const SEARCHED_KINDS: [&str; 10] = [
     "hold_watch",
     "batch_watch",
     "break_watch",
@@ -10,6 +10,7 @@ pub const SEARCHED_KINDS: [&str; 9] = [
     "expire_lease",
     "compact",
     "kill",
+    "power_loss",
     "pause",
     "partition",
 ];
@@ -31,10 +32,10 @@ impl Search {
     /// Reads the table, if the scenario has it. `programs` may be attacked, and `default` are those that are.
     pub(super) fn read(fields: &mut Fields, programs: &[String], default: &[String]) -> Option<Search> {
         let doc = "With this table, which can be empty, the simulator finds the faults by itself. It first runs the \
-                   programs without faults, to learn their writes and watches. The seeds 1, 2, 3 and so on then each \
+                   programs without faults, to learn their writes, watches and files. The seeds from 1 on then each \
                    inject one fault at one of these places, and later seeds inject mixtures. Only the last six digits \
                    of a seed choose the faults, and seed 0 has none. `--dry-run` lists the faults. The scenario cannot \
-                   have `faults` of its own, and `[compare]` is turned on.";
+                   have `faults` of its own, and `[compare]` is turned on if it has members.";
         let search = fields.table("search", doc, |fields| {
             let doc = "The faults hit these programs. The default is all of your programs or, if you have none, \
                        `controller-manager`.";

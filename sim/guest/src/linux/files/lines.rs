@@ -10,8 +10,9 @@ use crate::{
     },
 };
 
-/// A line that has reached this length is printed, although it has no newline yet.
-const LINE_BYTES_MAX: usize = 64 << 10;
+/// A line that has reached this length is printed, although it has no newline yet. The limit leaves room for a
+/// line of a history that lists all elements of a set.
+const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Collects a guest's output and prints it line by line. The guest sees a pipe that is never full.
 pub struct Lines {

@@ -2,8 +2,9 @@
 use std::{
     ffi::CString,
     fs, io,
+    ops::Range,
     os::{
-        fd::{AsRawFd, FromRawFd},
+        fd::FromRawFd,
         unix::fs::{FileExt, MetadataExt},
     },
     path::PathBuf,
@@ -15,8 +16,8 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::Disk;
-use crate::linux::abi::{Answer, Refused};
+use super::{Disk, shadow::Shadow};
+use crate::linux::abi::Answer;
 
 /// The size of a machine's disk. It bounds the host's memory that a guest can fill by writing.
 pub const DISK_BYTES: u64 = 4 << 30;
@@ -37,10 +38,7 @@ enum Backing {
         path: PathBuf,
         open: Weak<fs::File>,
     },
-    Memory {
-        file: Arc<fs::File>,
-        size: u64,
-    },
+    Memory(Box<Shadow>),
 }
 
 /// Creates a real file that is in no directory. Its name appears in the memory map of a process that maps it.
@@ -57,7 +55,7 @@ pub fn memory_file(name: &[u8]) -> io::Result<fs::File> {
 
 impl Contents {
     pub fn empty(disk: &Disk, path: &[u8]) -> io::Result<Contents> {
-        Ok(Contents::new(disk, Backing::Memory { file: Arc::new(memory_file(path)?), size: 0 }))
+        Ok(Contents::new(disk, Backing::Memory(Shadow::new(memory_file(path)?, 0)?.into())))
     }
 
     pub(super) fn of_host(disk: &Disk, path: PathBuf) -> Contents {
@@ -71,7 +69,7 @@ impl Contents {
     /// Returns the real file. The host's file is read-only, and is closed when no caller holds it any more.
     pub fn real(&self) -> io::Result<Arc<fs::File>> {
         match &mut *self.backing.lock() {
-            Backing::Memory { file, .. } => Ok(file.clone()),
+            Backing::Memory(shadow) => Ok(shadow.real.clone()),
             Backing::Host { path, open } => {
                 let file = open.upgrade().map_or_else(|| fs::File::open(path).map(Arc::new), Ok)?;
                 *open = Arc::downgrade(&file);
@@ -80,14 +78,13 @@ impl Contents {
         }
     }
 
-    /// Switches from the host's file to an in-memory copy of its first `kept` bytes. Call this before any change.
-    pub fn make_writable(&self, name: &[u8], kept: u64) -> io::Result<()> {
+    /// Switches from the host's file to an in-memory copy of it. Call this before any change.
+    pub fn make_writable(&self, name: &[u8]) -> io::Result<()> {
         let mut backing = self.backing.lock();
         if let Backing::Host { path, .. } = &*backing {
             let mut file = memory_file(name)?;
-            let size =
-                if kept == 0 { 0 } else { io::copy(&mut io::Read::take(fs::File::open(path)?, kept), &mut file)? };
-            *backing = Backing::Memory { file: Arc::new(file), size };
+            let size = io::copy(&mut fs::File::open(path)?, &mut file)?;
+            *backing = Backing::Memory(Shadow::new(file, size)?.into());
         }
         Ok(())
     }
@@ -96,7 +93,7 @@ impl Contents {
     /// guest's `chmod` does not reach the host.
     pub fn executable(&self, name: &[u8]) -> io::Result<Arc<fs::File>> {
         if self.real()?.metadata()?.mode() & 0o111 == 0 {
-            self.make_writable(name, u64::MAX)?;
+            self.make_writable(name)?;
         }
         self.real()
     }
@@ -108,7 +105,7 @@ impl Contents {
 
     pub fn size(&self) -> u64 {
         match &*self.backing.lock() {
-            Backing::Memory { size, .. } => *size,
+            Backing::Memory(shadow) => shadow.len(),
             Backing::Host { path, .. } => fs::metadata(path).map_or(0, |metadata| metadata.len()),
         }
     }
@@ -120,36 +117,37 @@ impl Contents {
         Ok(bytes)
     }
 
-    pub fn write(&self, offset: u64, bytes: &[u8]) -> Answer<()> {
-        if self.disk_bytes.load(Relaxed) >= DISK_BYTES {
-            return Err(Refused(libc::ENOSPC));
-        }
-        self.real()?.write_all_at(bytes, offset)?;
-        self.resized(self.size().max(offset + bytes.len() as u64), bytes.len() as u64);
+    /// Whether the guest has its own copy.
+    pub fn is_own(&self) -> bool {
+        matches!(*self.backing.lock(), Backing::Memory(_))
+    }
+
+    /// Gives access to the guest's own copy, which must exist.
+    pub fn with_shadow<R>(&self, act: impl FnOnce(&mut Shadow) -> R) -> R {
+        let Backing::Memory(shadow) = &mut *self.backing.lock() else { panic!("the file was made writable") };
+        let result = act(shadow);
+        self.count_bytes(shadow.len(), 0);
+        result
+    }
+
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.with_shadow(|shadow| shadow.write(offset, bytes))?;
+        self.count_bytes(self.size(), bytes.len() as u64);
         Ok(())
     }
 
-    pub fn set_size(&self, size: u64) -> Answer<()> {
-        self.real()?.set_len(size)?;
-        self.resized(size, 0);
-        Ok(())
+    /// See [`Shadow::resize`].
+    pub fn resize(&self, size: u64, reserved: Range<u64>) -> io::Result<()> {
+        self.with_shadow(|shadow| shadow.resize(size, reserved))
     }
 
-    /// Replaces a range by zeros, and keeps the size.
-    pub fn punch_hole(&self, offset: i64, len: i64) -> Answer<()> {
-        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: the call touches no memory.
-        match unsafe { libc::fallocate(self.real()?.as_raw_fd(), mode, offset, len) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error().into()),
-        }
+    /// Makes the bytes durable at once.
+    pub fn sync(&self) -> io::Result<()> {
+        self.with_shadow(Shadow::sync)
     }
 
-    fn resized(&self, new_size: u64, written: u64) {
-        if let Backing::Memory { size, .. } = &mut *self.backing.lock() {
-            *size = new_size;
-        }
-        let own_bytes = new_size.min(self.own_bytes.load(Relaxed) + written);
+    fn count_bytes(&self, size: u64, written: u64) {
+        let own_bytes = size.min(self.own_bytes.load(Relaxed) + written);
         self.disk_bytes.fetch_add(own_bytes, Relaxed);
         self.disk_bytes.fetch_sub(self.own_bytes.swap(own_bytes, Relaxed), Relaxed);
     }
@@ -157,6 +155,6 @@ impl Contents {
 
 impl Drop for Contents {
     fn drop(&mut self) {
-        self.resized(0, 0);
+        self.disk_bytes.fetch_sub(self.own_bytes.load(Relaxed), Relaxed);
     }
 }

@@ -14,10 +14,15 @@ use super::{
     Disk,
     contents::Contents,
     inode::{Credentials, Device, Directory, EXECUTE, Inode, Kind, Source, Status, WRITE},
+    layout::IN_MEMORY,
 };
-use crate::linux::abi::{Answer, Errno, ensure};
+use crate::{
+    HOME,
+    linux::abi::{Answer, Errno, ensure},
+};
 
 /// A name in a directory, and the file that has this name, if any.
+#[derive(Clone)]
 pub struct Entry {
     pub directory: Arc<Inode>,
     pub name: Vec<u8>,
@@ -29,6 +34,15 @@ pub struct Entry {
 /// Appends a name to the absolute path of a directory.
 pub fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
     [directory.strip_suffix(b"/").unwrap_or(directory), b"/", name].concat()
+}
+
+/// Converts an absolute path to the form of [`DiskOp::path`](crate::DiskOp::path). Returns `None` if the path does not
+/// lead to the disk.
+fn disk_path(path: &[u8]) -> Option<String> {
+    let path = Path::new(OsStr::from_bytes(path));
+    let relative = path.strip_prefix(HOME).ok().filter(|rest| !rest.as_os_str().is_empty());
+    let is_on_disk = !IN_MEMORY.iter().any(|root| path.starts_with(root));
+    is_on_disk.then(|| relative.unwrap_or(path).to_string_lossy().into_owned())
 }
 
 impl Entry {
@@ -58,25 +72,29 @@ impl Entry {
         ensure(!is_sticky || self.inode.as_ref().is_none_or(|inode| user.owns(inode)), libc::EPERM)
     }
 
-    /// Points this directory entry at `inode`, or removes the entry if `inode` is `None`.
-    pub fn set(&self, inode: Option<Arc<Inode>>, wall_ns: u64) {
-        self.directory.touch(wall_ns);
-        let changed = self.directory.status().changed;
-        inode.iter().chain(&self.inode).for_each(|inode| inode.status.lock().changed = changed);
-        self.directory.set_entry(&self.name, inode);
+    /// Returns the entry's path for the simulator. See [`disk_path`].
+    pub fn disk_path(&self) -> Option<String> {
+        disk_path(&join(&self.directory.path(), &self.name))
     }
 }
 
 impl Inode {
-    /// Returns this directory and each one above it.
+    /// Returns this file and each directory above it.
     pub fn ancestors(self: &Arc<Self>) -> impl Iterator<Item = Arc<Inode>> + use<> {
-        iter::successors(Some(self.clone()), |inode| inode.directory().ok()?.parent.upgrade())
+        iter::successors(Some(self.clone()), |inode| inode.place.lock().0.upgrade())
     }
 
-    /// Returns the absolute path of this directory.
+    /// Returns the absolute path that this file has, or had last.
     pub fn path(self: &Arc<Self>) -> Vec<u8> {
-        let names: Vec<_> = self.ancestors().filter_map(|inode| Some(inode.directory().ok()?.name.clone())).collect();
+        let names: Vec<_> = self.ancestors().map(|inode| inode.place.lock().1.clone()).collect();
         names.iter().rev().fold(Vec::new(), |path, name| join(&path, name))
+    }
+
+    /// Returns the file's path for the simulator, if the guest has its own copy of the file and has given it a name.
+    /// See [`disk_path`].
+    pub fn disk_path(self: &Arc<Self>) -> Option<String> {
+        let is_own = self.contents().map_or(self.is_directory(), Contents::is_own);
+        if is_own && self.status().links > 0 { disk_path(&self.path()) } else { None }
     }
 
     pub fn is_generated(&self) -> bool {
@@ -97,13 +115,10 @@ impl Inode {
         }
     }
 
-    /// Increments the link count. For a directory, also records its new parent and name.
+    /// Increments the link count, and records the file's new place.
     pub(super) fn attach(&self, parent: &Arc<Inode>, name: &[u8]) {
         self.status.lock().links += 1;
-        if let Ok(mut directory) = self.directory() {
-            directory.parent = Arc::downgrade(parent);
-            directory.name = name.to_vec();
-        }
+        *self.place.lock() = (Arc::downgrade(parent), name.to_vec());
     }
 }
 

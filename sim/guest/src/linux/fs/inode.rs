@@ -29,6 +29,8 @@ pub struct Inode {
     pub status: Mutex<Status>,
     /// The extended attributes (see `xattr(7)`).
     pub attributes: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
+    /// The directory and the name that the file was last given. It keeps them after it is removed.
+    pub(super) place: Mutex<(Weak<Inode>, Vec<u8>)>,
 }
 
 pub enum Kind {
@@ -64,8 +66,6 @@ pub struct Directory {
     /// The entries that are known so far. `None` hides a file of the host that the guest has removed.
     pub(super) entries: BTreeMap<Vec<u8>, Option<Arc<Inode>>>,
     pub(super) source: Source,
-    pub(super) parent: Weak<Inode>,
-    pub(super) name: Vec<u8>,
 }
 
 /// Where a directory looks for entries that it has not loaded yet.
@@ -152,7 +152,13 @@ impl Credentials {
 
 impl Inode {
     pub(super) fn new(number: u64, kind: Kind, status: Status) -> Arc<Inode> {
-        Arc::new(Inode { number, kind, status: Mutex::new(status), attributes: Mutex::default() })
+        Arc::new(Inode {
+            number,
+            kind,
+            status: Mutex::new(status),
+            attributes: Mutex::default(),
+            place: Mutex::default(),
+        })
     }
 
     pub fn status(&self) -> Status {

@@ -24,6 +24,8 @@ const GUEST_ID: u32 = 1000;
 const NOBODY_ID: u32 = 65_534;
 /// The directories that begin empty, and that all users may write.
 const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
+/// The directories whose files are in memory and not on the disk, as with `tmpfs(5)`.
+pub(super) const IN_MEMORY: [&str; 2] = ["/dev/shm", "/run"];
 const DEVICES: [(&str, Device); 8] = [
     ("/dev/null", Device::Null),
     ("/dev/zero", Device::Zero),
@@ -61,6 +63,8 @@ impl Disk {
             exposed: Arc::default(),
             inodes: Arc::new((ROOT_INODE + 1).into()),
             used_bytes: Arc::default(),
+            journal: Arc::default(),
+            fsync_saves_name: installation.fsync_saves_name,
         };
         for path in [HOME, "/dev"] {
             disk.install(path.as_ref(), directory(Source::None), libc::S_IFDIR | 0o755);
@@ -112,6 +116,7 @@ impl Disk {
     fn write_text(&self, path: &Path, text: &str) -> Answer<()> {
         let contents = Contents::empty(self, path.as_os_str().as_bytes())?;
         contents.write(0, text.as_bytes())?;
+        contents.sync()?;
         self.install(path, Kind::Regular(contents), libc::S_IFREG | 0o644);
         Ok(())
     }
@@ -133,6 +138,20 @@ impl Disk {
                 if is_new && matches!(self.find(&parent, name), Ok(None)) {
                     // The host need not have the file, because the guest may be about to create it.
                     let _ = self.import(&parent, &path);
+                }
+            }
+        }
+    }
+
+    /// Removes the files that the guest has created in memory, because the machine has lost power.
+    pub(super) fn clear_memory(&self) {
+        for path in TEMPORARY.into_iter().filter(|path| IN_MEMORY.iter().any(|root| path.starts_with(root))) {
+            let directory = self.directory_at(path.as_ref());
+            for name in Disk::candidates(&directory).unwrap_or_default() {
+                let inner = Path::new(path).join(OsStr::from_bytes(&name));
+                let is_of_host = self.exposed.lock().contains(&inner) && inner.exists();
+                if !is_of_host && !TEMPORARY.iter().any(|kept| inner == Path::new(kept)) {
+                    directory.set_entry(&name, None);
                 }
             }
         }

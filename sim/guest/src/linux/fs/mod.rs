@@ -5,12 +5,16 @@
 //! from then on a memory file without a name. So a guest never changes the host, and a run leaves nothing behind.
 //!
 //! `inode` is a file of any type, and `contents` has the bytes of a regular one. `directory` finds, adds and removes
-//! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's.
+//! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's. `shadow`
+//! knows which bytes of a file are durable, `names` which names are, and `power` undoes the others.
 mod contents;
 mod directory;
 mod inode;
 mod layout;
+mod names;
+mod power;
 mod resolve;
+mod shadow;
 
 use std::{
     collections::BTreeSet,
@@ -21,8 +25,10 @@ use std::{
     },
 };
 
+use detcd_disk::Journal;
 use parking_lot::Mutex;
 
+use self::names::NameChange;
 pub use self::{
     contents::{Contents, DISK_BYTES, memory_file},
     directory::Entry,
@@ -45,6 +51,9 @@ pub struct Disk {
     exposed: Arc<Mutex<BTreeSet<PathBuf>>>,
     inodes: Arc<AtomicU64>,
     used_bytes: Arc<AtomicU64>,
+    journal: Arc<Mutex<Journal<NameChange>>>,
+    /// See [`Installation::fsync_saves_name`](crate::Installation::fsync_saves_name).
+    fsync_saves_name: bool,
 }
 
 impl Disk {
@@ -59,6 +68,10 @@ impl Disk {
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
+        // The journal keeps removed files. Like ext4, the disk commits it before it reports that there is no space.
+        if self.used_bytes.load(Relaxed) >= DISK_BYTES {
+            self.journal.lock().commit(|_| true);
+        }
         DISK_BYTES.saturating_sub(self.used_bytes.load(Relaxed))
     }
 }

@@ -1,8 +1,10 @@
 //! The state of a running machine, and the operations that several system calls share.
 //!
 //! `process` and `thread` hold the state of each, `lifecycle` creates and ends them, and `exec` loads programs.
-//! `memory` accesses the current process's memory, and `open` its paths and descriptors. `signals` sends signals, and
-//! `handlers` runs their handlers. `futex` and `timers` wake threads. `proc` generates `/proc` and `/sys`.
+//! `memory` accesses the current process's memory, `open` its paths and descriptors, and `disk` the stored files.
+//! `signals` sends signals, and `handlers` runs their handlers. `futex` and `timers` wake threads. `proc` generates
+//! `/proc` and `/sys`.
+mod disk;
 mod exec;
 mod futex;
 mod handlers;
@@ -100,6 +102,8 @@ pub struct Kernel {
     locks: BTreeMap<u64, Weak<Locks>>,
     /// Maps the host path of each memory-mapped file to the path that the guest sees.
     mapped_paths: BTreeMap<String, String>,
+    /// The files that were mapped for writing, by the inode number of their real file.
+    pub mapped_files: BTreeMap<u64, std::sync::Weak<Inode>>,
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,
     pub outputs: [Rc<Lines>; Output::ALL.len()],
@@ -150,6 +154,7 @@ impl Kernel {
             pipes: BTreeMap::new(),
             locks: BTreeMap::new(),
             mapped_paths: BTreeMap::new(),
+            mapped_files: BTreeMap::new(),
             segments: BTreeMap::new(),
         };
         kernel.clock.follow(&*kernel.machine);

@@ -6,11 +6,14 @@ use std::{
 };
 
 use super::{Kernel, process::Settings, thread::OnSignal};
-use crate::linux::{
-    abi::{Address, Answer, Errno, Fd, Flags, Refused, bits_if, ensure},
-    files::{Descriptor, File, Locks, Object, Owner, Pipe, PipeEnd, Stored},
-    fs::{Contents, Device, Entry, Follow, Inode, Kind, READ, Resolver, WRITE},
-    wait::{ANY_EVENT, Wakeup},
+use crate::{
+    DiskOpKind,
+    linux::{
+        abi::{Address, Answer, Errno, Fd, Flags, Refused, bits_if, ensure},
+        files::{Descriptor, File, Locks, Object, Owner, Pipe, PipeEnd, Stored},
+        fs::{Contents, Device, Entry, Follow, Inode, Kind, READ, Resolver, WRITE},
+        wait::{ANY_EVENT, Wakeup},
+    },
 };
 
 /// The value of `O_LARGEFILE` in the kernel, which sets it for each file that is opened by its path.
@@ -165,7 +168,12 @@ impl Kernel {
         ensure(entry.inode.is_none(), libc::EEXIST)?;
         ensure(!entry.has_slash || inode.is_directory(), libc::ENOENT)?;
         entry.may_be_changed_by(self.user())?;
-        entry.set(Some(inode.clone()), self.clock.wall_ns());
+        let link = |kernel: &Kernel| kernel.disk.link(entry, inode, kernel.clock.wall_ns());
+        // No fault hits the name of a socket, because `bind` cannot wait.
+        match inode.kind {
+            Kind::Object => link(self),
+            _ => self.change_name(DiskOpKind::Create, entry, link)?,
+        }
         self.notify_entry(entry, inode, libc::IN_CREATE, 0);
         Ok(())
     }
@@ -231,7 +239,7 @@ impl Kernel {
                 if flags.has(libc::O_TRUNC) {
                     self.truncate(inode, &path, 0)?;
                 } else if flags.has(libc::O_WRONLY | libc::O_RDWR) {
-                    contents.make_writable(&path, u64::MAX)?;
+                    contents.make_writable(&path)?;
                 }
                 Rc::new(Stored { _real: Some(contents.real()?), ..Stored::default() })
             }
@@ -245,14 +253,6 @@ impl Kernel {
             Kind::Device(_) | Kind::Directory(_) | Kind::Generated => Rc::<Stored>::default(),
         };
         Ok(File::new(object, inode.clone(), path, flags))
-    }
-
-    pub fn truncate(&mut self, inode: &Inode, path: &[u8], size: u64) -> Answer<()> {
-        let contents = inode.contents().ok_or(Errno(libc::EINVAL))?;
-        contents.make_writable(path, size)?;
-        contents.set_size(size)?;
-        self.modified(inode, path);
-        Ok(())
     }
 
     /// Records that the contents of a file have changed.

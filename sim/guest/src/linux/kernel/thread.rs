@@ -3,6 +3,7 @@ use std::rc::Rc;
 
 use super::{
     Kernel,
+    disk::DiskProgress,
     pending::{Pending, SignalSet},
 };
 use crate::linux::{
@@ -54,6 +55,7 @@ pub struct Call {
     pub opened: Option<Rc<File>>,
     /// The process whose lock on a file the call waits for.
     pub lock_holder: Option<Pid>,
+    pub disk: DiskProgress,
 }
 
 pub struct Wait {

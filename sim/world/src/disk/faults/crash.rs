@@ -19,12 +19,12 @@
 //! need no bits, because they are outcomes of earlier crash points.
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
+use detcd_disk::{Content, SECTOR};
+
 use super::image::Image;
 use crate::disk::{
     DiskEvent, SimDisk, StepKind,
     armed::CrashPoint,
-    content::Content,
-    medium::durable_file::SECTOR,
     state::{DiskState, process_dead},
     tree::Tree,
 };

@@ -4,16 +4,15 @@
 //! Damage happens on the medium, whether a process runs or not, and a process reads it at once. The exception is bytes
 //! that the process has written since the last sync: it reads those from the page cache, and its next sync overwrites
 //! the damage.
-use std::{collections::BTreeSet, io, ops::Range, path::Path, sync::Arc};
+use std::{io, ops::Range, path::Path, sync::Arc};
 
+use detcd_disk::{Content, DurableFile, SECTOR, sample};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     disk::{
         DiskEvent, SimDisk,
         armed::Paths,
-        content::Content,
-        medium::durable_file::{DurableFile, SECTOR},
         state::{DiskState, normalize},
         tree::FileId,
     },
@@ -160,10 +159,8 @@ impl DiskState {
         let mut sectors = Vec::new();
         for (path, file) in self.tree.walk().into_iter().filter(|(path, _)| paths.contain(path)) {
             let (content, path) = (self.content(file), Arc::<str>::from(path));
-            let written = content.durable().written();
-            let unchanged_sectors = content.unchanged_sectors();
-            let both = unchanged_sectors.within(0..u64::MAX).flat_map(|part| written.within(part)).flatten();
-            sectors.extend(both.map(|sector| SectorRef { path: path.clone(), file, sector }));
+            let settled = content.settled_sectors().into_iter();
+            sectors.extend(settled.map(|sector| SectorRef { path: path.clone(), file, sector }));
         }
         sectors
     }
@@ -185,32 +182,13 @@ impl DiskState {
         for chosen in sample(sectors.len() as u64, rot.sectors, rng) {
             let SectorRef { path, file, sector } = &sectors[chosen as usize];
             let content = &mut self.files.get_mut(file).expect("a name leads to a file").content;
-            let start = sector * SECTOR;
-            let mut bytes = vec![0; (content.durable().len() - start).min(SECTOR) as usize];
-            content.durable().read(start, &mut bytes);
-            let bits = sample(bytes.len() as u64 * 8, u64::from(rot.bits), rng);
-            let (Some(first), Some(last)) = (bits.first(), bits.last()) else { continue };
-            let (from, to) = (first / 8, last / 8 + 1);
-            bits.iter().for_each(|bit| bytes[(bit / 8) as usize] ^= 1 << (bit % 8));
-            let (offset, new) = (start + from, &bytes[from as usize..to as usize]);
-            content.modify_durable(|durable| durable.corrupt(offset, new));
-            let (len, hash) = (to - from, xxh3_64(new));
+            let Some(Range { start: offset, end }) = content.flip_random_bits(*sector, rot.bits, rng) else { continue };
+            let len = end - offset;
+            let hash = xxh3_64(&content.read(offset, len as usize));
             self.stats.sectors_rotted += 1;
             self.events.push(DiskEvent::Corrupted { path: path.clone(), offset, len, hash });
             rotted.push(CorruptedRange { path: path.clone(), offset, len });
         }
         rotted
     }
-}
-
-/// Picks `count` distinct random numbers below `end`. If `count` exceeds `end`, returns all numbers below `end`.
-fn sample(end: u64, count: u64, rng: &mut impl Rng) -> BTreeSet<u64> {
-    let mut chosen = BTreeSet::new();
-    // This is Robert Floyd's sampling algorithm.
-    for last in end.saturating_sub(count)..end {
-        if !chosen.insert(rng.next_u64() % (last + 1)) {
-            chosen.insert(last);
-        }
-    }
-    chosen
 }

@@ -1,12 +1,11 @@
 //! Images: copies of everything durable on a disk, to compare disks, and to put an old or an empty disk into a machine.
 use std::{collections::BTreeMap, sync::Arc};
 
+use detcd_disk::{Content, DurableFile};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::disk::{
     DiskEvent, SimDisk,
-    content::Content,
-    medium::durable_file::DurableFile,
     state::{DiskState, Inode},
     tree::{Entry, FileId, Listing, Tree},
 };

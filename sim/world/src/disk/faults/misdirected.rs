@@ -9,13 +9,13 @@
 //! misdirected, and the fault applies to the next write.
 use std::ops::Range;
 
+use detcd_disk::{BLOCK, SECTOR, units};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     disk::{
         DiskEvent,
         armed::{Misdirection, Paths},
-        medium::durable_file::{BLOCK, SECTOR, units},
         state::DiskState,
         tree::FileId,
     },

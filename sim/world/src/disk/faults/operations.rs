@@ -1,7 +1,7 @@
 //! Faults of single operations: I/O errors, syncs without effect, slow and stalled operations, and reduced capacity.
 //!
 //! - A failed sync writes nothing, and later syncs do not write that data either, although they return `Ok`. Linux
-//!   behaves like this, too: a caller that simply repeats the fsync loses data. See `content.rs`.
+//!   behaves like this, too: a caller that simply repeats the fsync loses data. See `detcd_disk::Content`.
 //! - A failed write may have written some of its first sectors.
 //! - Any other failed operation has no effect.
 //!
@@ -12,7 +12,7 @@ use std::{io, time::Duration};
 use crate::{
     disk::{
         SimDisk,
-        armed::{CapacityLimit, ErrorFault, FaultId, FaultSpan, IoKind, Paths, SlowSync},
+        armed::{CapacityLimit, FaultId, FaultSpan, IoKind, Paths},
         state::DiskState,
     },
     seed::Rng,
@@ -56,11 +56,7 @@ impl SimDisk {
     }
 
     fn add_error(&self, io: IoKind, span: FaultSpan, paths: Paths, error: i32) -> FaultId {
-        self.add(|state| {
-            let id = state.faults.next_id();
-            state.faults.errors.push(ErrorFault { id, io, paths, span, error, affected: 0 });
-            id
-        })
+        self.add(|state| state.faults.add_error(io, span, paths, error))
     }
 
     fn add(&self, fault: impl FnOnce(&mut DiskState) -> FaultId) -> FaultId {
@@ -92,11 +88,7 @@ impl SimDisk {
     /// Slows down all syncs that are called from now on, by multiplying their duration by `factor` and adding `extra`.
     /// Several faults add up.
     pub fn slow_sync(&self, factor: u32, extra: Duration) -> FaultId {
-        self.add(|state| {
-            let id = state.faults.next_id();
-            state.faults.slow.push(SlowSync { id, factor, extra, affected: 0 });
-            id
-        })
+        self.add(|state| state.faults.add_slow_sync(factor, extra))
     }
 
     /// Returns the time at which the last operation in flight takes effect.

@@ -8,12 +8,9 @@
 //! enough space is free.
 use std::{collections::BTreeSet, io, ops::Range};
 
-use crate::disk::{
-    SimDisk,
-    medium::durable_file::{BLOCK, units},
-    state::DiskState,
-    tree::FileId,
-};
+use detcd_disk::{BLOCK, units};
+
+use crate::disk::{SimDisk, state::DiskState, tree::FileId};
 
 impl DiskState {
     /// The space that files occupy, in bytes. A file counts if it has a name or is open.

@@ -2,7 +2,13 @@
 # This script makes a database at the first start, and then becomes the server, as the entry point of a container does.
 set -eu
 if [ ! -d data ]; then
-  initdb --no-sync --auth=trust --username=postgres --wal-segsize=1 data
-  echo 'host all all all trust' >>data/pg_hba.conf
+  rm -rf new
+  initdb --no-sync --auth=trust --username=postgres --wal-segsize=1 new
+  echo 'host all all all trust' >>new/pg_hba.conf
+  sync
+  mv new data
+  sync
 fi
-exec postgres -D data -h '*'
+# The lock file of a server that has lost power may be torn, and no other server can be running.
+rm -f data/postmaster.pid /tmp/.s.PGSQL.*
+exec postgres -D data -h '*' "$@"

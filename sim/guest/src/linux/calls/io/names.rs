@@ -2,11 +2,14 @@
 //! `rename(2)`, `unlink(2)`, `rmdir(2)`, `readlink(2)`, `getdents(2)`, `chdir(2)` and `getcwd(2)`.
 use std::sync::Arc;
 
-use crate::linux::{
-    abi::{Address, Answer, Errno, Fd, Flags, Mode, Refused, bits_if, ensure, pack, padded},
-    files::Stored,
-    fs::{Contents, EXECUTE, Entry, Follow, Inode, Kind},
-    kernel::Kernel,
+use crate::{
+    DiskOpKind,
+    linux::{
+        abi::{Address, Answer, Errno, Fd, Flags, Mode, Refused, bits_if, ensure, pack, padded},
+        files::Stored,
+        fs::{Contents, EXECUTE, Entry, Follow, Inode, Kind},
+        kernel::Kernel,
+    },
 };
 
 pub fn mkdirat(kernel: &mut Kernel, at: Fd, path: Address, mode: Mode) -> Answer<()> {
@@ -79,8 +82,8 @@ pub fn renameat2(kernel: &mut Kernel, old_at: Fd, old: Address, new_at: Fd, new:
     ensure(!moved.is_generated(), libc::EBUSY)?;
     let replaced = new.inode.as_ref().filter(|_| !exchanges);
     replaced.map(|replaced| expect_removable(kernel, replaced, moved.is_directory())).transpose()?;
-    new.set(Some(moved.clone()), kernel.clock.wall_ns());
-    old.set(swapped, kernel.clock.wall_ns());
+    let rename = |kernel: &Kernel| kernel.disk.rename(&old, &new, exchanges, kernel.clock.wall_ns());
+    kernel.change_name(DiskOpKind::Rename, &new, rename)?;
     let cookie = kernel.clock.now_ns as u32 | 1;
     kernel.notify_entry(&old, &moved, libc::IN_MOVED_FROM, cookie);
     kernel.notify_entry(&new, &moved, libc::IN_MOVED_TO, cookie);
@@ -104,7 +107,8 @@ pub fn unlinkat(kernel: &mut Kernel, at: Fd, path: Address, flags: Flags) -> Ans
     let inode = entry.existing()?;
     entry.may_be_changed_by(kernel.user())?;
     expect_removable(kernel, &inode, is_directory)?;
-    entry.set(None, kernel.clock.wall_ns());
+    kernel
+        .change_name(DiskOpKind::Remove, &entry, |kernel| kernel.disk.unlink(&entry, &inode, kernel.clock.wall_ns()))?;
     notify_unlinked(kernel, &inode);
     kernel.notify_entry(&entry, &inode, libc::IN_DELETE, 0);
     Ok(())

@@ -1,5 +1,5 @@
 //! Reads, writes and seeks. See `read(2)`, `write(2)`, `pread(2)`, `readv(2)` and `lseek(2)`.
-use super::transfer::{Buffer, Destination, position_in, receive, transmit};
+use super::transfer::{Buffer, Destination, position_in, receive, sync_if_asked, transmit};
 use crate::linux::{
     abi::{Address, Answer, Errno, Fd, Flags, ensure},
     fs::Kind,
@@ -37,19 +37,19 @@ pub fn preadv2(
 }
 
 pub fn write(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize) -> Answer<usize> {
-    write_at(kernel, fd, &Buffer::new(buffer, len), None)
+    write_at(kernel, fd, &Buffer::new(buffer, len), None, Flags::NONE)
 }
 
 pub fn pwrite64(kernel: &mut Kernel, fd: Fd, buffer: Address, len: usize, offset: i64) -> Answer<usize> {
-    write_at(kernel, fd, &Buffer::new(buffer, len), Some(offset))
+    write_at(kernel, fd, &Buffer::new(buffer, len), Some(offset), Flags::NONE)
 }
 
 pub fn writev(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize) -> Answer<usize> {
-    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, None)
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, None, Flags::NONE)
 }
 
 pub fn pwritev(kernel: &mut Kernel, fd: Fd, vector: Address, count: usize, offset: i64) -> Answer<usize> {
-    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, Some(offset))
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, Some(offset), Flags::NONE)
 }
 
 pub fn pwritev2(
@@ -70,7 +70,7 @@ pub fn pwritev2(
             None => file.offset.set(contents.size()),
         }
     }
-    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, offset)
+    write_at(kernel, fd, &Buffer::of_vector(kernel, vector, count)?, offset, flags)
 }
 
 pub fn lseek(kernel: &mut Kernel, fd: Fd, offset: i64, whence: i32) -> Answer {
@@ -106,8 +106,11 @@ fn read_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>) ->
     Ok(len.min(buffer.len))
 }
 
-fn write_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>) -> Answer<usize> {
+/// `flags` are those of `pwritev2(2)`.
+fn write_at(kernel: &mut Kernel, fd: Fd, buffer: &Buffer, offset: Option<i64>, flags: Flags) -> Answer<usize> {
     let file = kernel.hold_file(fd)?;
     let position = offset.map(|offset| position_in(&file, offset)).transpose()?;
-    transmit(kernel, &Destination::at(&file, position.as_ref().unwrap_or(&file.offset)), buffer, &Packet::default())
+    let to = Destination::at(&file, position.as_ref().unwrap_or(&file.offset));
+    let syncs = flags.has(libc::RWF_DSYNC | libc::RWF_SYNC);
+    sync_if_asked(kernel, &file, syncs, |kernel| transmit(kernel, &to, buffer, &Packet::default()))
 }

@@ -1,7 +1,9 @@
 //! Copies from one descriptor to another. See `sendfile(2)`, `splice(2)` and `copy_file_range(2)`.
 use std::{cell::Cell, rc::Rc};
 
-use super::transfer::{CHUNK_BYTES, Destination, TRANSFER_BYTES_MAX, block, position_in, read_once, write_once};
+use super::transfer::{
+    CHUNK_BYTES, Destination, TRANSFER_BYTES_MAX, block, position_in, read_once, sync_if_asked, write_once,
+};
 use crate::linux::{
     abi::{Address, Answer, Errno, Fd, Flags, bits_if, ensure},
     files::{File, PipeEnd, Stored},
@@ -23,7 +25,7 @@ pub fn sendfile(kernel: &mut Kernel, to: Fd, from: Fd, offset: Address, len: usi
     let to = End::new(kernel, to, Address::NULL)?;
     ensure(from.file.get::<Stored>().is_some() && !from.file.inode.is_directory(), libc::EINVAL)?;
     ensure(!to.file.has(libc::O_APPEND), libc::EINVAL)?;
-    copy_all(kernel, &from, &to, len)
+    sync_if_asked(kernel, &to.file, false, |kernel| copy_all(kernel, &from, &to, len))
 }
 
 pub fn copy_file_range(
@@ -47,7 +49,7 @@ pub fn copy_file_range(
     let len = from.file.inode.size().saturating_sub(from.position().get()).min(len as u64);
     let overlaps = from.position().get().abs_diff(to.position().get()) < len;
     ensure(from.file.inode.number != to.file.inode.number || !overlaps, libc::EINVAL)?;
-    copy_all(kernel, &from, &to, len as usize)
+    sync_if_asked(kernel, &to.file, false, |kernel| copy_all(kernel, &from, &to, len as usize))
 }
 
 pub fn splice(
@@ -68,7 +70,8 @@ pub fn splice(
     // not a pipe may still block.
     let is_nonblocking = flags.has(libc::SPLICE_F_NONBLOCK as i32)
         || [&from, &to].iter().any(|end| end.is_pipe() && end.file.has(libc::O_NONBLOCK));
-    copy_once(kernel, &from, &to, len, &|end| !is_nonblocking || !end.is_pipe())
+    let may_wait = |end: &End| !is_nonblocking || !end.is_pipe();
+    sync_if_asked(kernel, &to.file, false, |kernel| copy_once(kernel, &from, &to, len, &may_wait))
 }
 
 impl End {
@@ -118,6 +121,10 @@ fn copy_once(kernel: &mut Kernel, from: &End, to: &End, len: usize, may_wait: &d
         Err(Errno(libc::EAGAIN)) => return block(kernel, &to.file, WRITABLE, flags(to)),
         len => len?,
     };
-    read_once(kernel, &from.file, len, from.position(), false)?;
+    match from.file.inode.contents() {
+        // A second read of the disk could wait or fail, although the bytes are already written.
+        Some(_) => from.position().update(|position| position + len as u64),
+        None => drop(read_once(kernel, &from.file, len, from.position(), false)?),
+    }
     [from, to].iter().try_for_each(|end| kernel.put_optional(end.address, end.position().get())).and(Ok(len))
 }

@@ -10,9 +10,6 @@ use crate::{
     },
 };
 
-/// The duration of a sync. It has no other effect, because no fault destroys the files of a guest.
-const SYNC_NS: u64 = 500_000;
-
 pub fn truncate(kernel: &mut Kernel, path: Address, size: i64) -> Answer<()> {
     ensure(size >= 0, libc::EINVAL)?;
     let (inode, path) = kernel.inode_at(Fd::CWD, path, Flags::NONE)?;
@@ -43,29 +40,34 @@ pub fn fallocate(kernel: &mut Kernel, fd: Fd, mode: Flags, offset: i64, len: i64
     position_in(&file, offset)?;
     let contents = file.inode.contents().ok_or(Errno(libc::ENODEV))?;
     let end = offset.checked_add(len).ok_or(Errno(libc::EFBIG))? as u64;
-    if mode.has(zeroing) {
-        contents.punch_hole(offset, len)?;
-    }
     let size = if mode.has(libc::FALLOC_FL_KEEP_SIZE) { contents.size() } else { contents.size().max(end) };
-    kernel.truncate(&file.inode, &file.path, size)
+    let range_if = |is_meant: bool| if is_meant { offset as u64..end } else { 0..0 };
+    let reserved = range_if(!mode.has(libc::FALLOC_FL_PUNCH_HOLE));
+    kernel.resize(&file.inode, &file.path, size, reserved, range_if(mode.has(zeroing)))
 }
 
-pub fn fsync(kernel: &mut Kernel, fd: Fd) -> Answer {
-    ensure(matches!(kernel.hold_file(fd)?.inode.kind, Kind::Regular(_) | Kind::Directory(_)), libc::EINVAL)?;
-    sync(kernel)
+pub fn fsync(kernel: &mut Kernel, fd: Fd) -> Answer<()> {
+    let file = kernel.hold_file(fd)?;
+    ensure(matches!(file.inode.kind, Kind::Regular(_) | Kind::Directory(_)), libc::EINVAL)?;
+    kernel.sync_file(&file.inode)
 }
 
-pub fn fdatasync(kernel: &mut Kernel, fd: Fd) -> Answer {
+/// This call also makes the length durable. Only the times are left out, and a power loss never undoes those.
+pub fn fdatasync(kernel: &mut Kernel, fd: Fd) -> Answer<()> {
     fsync(kernel, fd)
 }
 
-pub fn syncfs(kernel: &mut Kernel, fd: Fd) -> Answer {
+pub fn syncfs(kernel: &mut Kernel, fd: Fd) -> Answer<()> {
     kernel.hold_file(fd)?;
-    sync(kernel)
+    kernel.sync_disk()
 }
 
-pub fn sync(kernel: &mut Kernel) -> Answer {
-    kernel.take_time(SYNC_NS)
+/// This call reports no errors.
+pub fn sync(kernel: &mut Kernel) -> Answer<()> {
+    match kernel.sync_disk() {
+        Err(Errno(_)) => Ok(()),
+        result => result,
+    }
 }
 
 /// This call makes nothing durable, so it takes no time.

@@ -166,6 +166,21 @@ pub fn transmit(kernel: &mut Kernel, to: &Destination<'_>, buffer: &Buffer, firs
     }
 }
 
+/// Calls `write`, and then syncs the file if it has `O_SYNC` or `O_DSYNC`, or if the call asks for that with `syncs`.
+pub fn sync_if_asked(
+    kernel: &mut Kernel,
+    file: &File,
+    syncs: bool,
+    write: impl FnOnce(&mut Kernel) -> Answer<usize>,
+) -> Answer<usize> {
+    if !(syncs || file.has(libc::O_DSYNC)) || file.inode.contents().is_none() {
+        return write(kernel);
+    }
+    let len = kernel.call().disk.written.map_or_else(|| write(kernel), Ok)?;
+    kernel.call().disk.written = Some(len);
+    kernel.sync_file(&file.inode).and(Ok(len))
+}
+
 /// Reads up to `len` bytes without blocking. With `is_peek`, the bytes are not consumed.
 pub fn read_once(kernel: &mut Kernel, file: &File, len: usize, position: &Cell<u64>, is_peek: bool) -> Answer<Packet> {
     ensure(file.is_readable(), libc::EBADF)?;
@@ -192,7 +207,7 @@ pub fn read_once(kernel: &mut Kernel, file: &File, len: usize, position: &Cell<u
 
 fn read_stored(kernel: &mut Kernel, file: &File, stored: &Stored, offset: u64, len: usize) -> Answer<Vec<u8>> {
     match &file.inode.kind {
-        Kind::Regular(contents) => contents.read(offset, len),
+        Kind::Regular(contents) => kernel.read_file(&file.inode, contents, offset, len),
         Kind::Directory(_) => Err(Errno(libc::EISDIR)),
         Kind::Device(Device::Random) => Ok(kernel.draw_bytes(len)),
         Kind::Device(Device::Zero | Device::Full) => Ok(vec![0; len]),
@@ -246,7 +261,7 @@ fn write_stored(kernel: &mut Kernel, file: &File, position: &Cell<u64>, bytes: &
         return Err(Errno(libc::EFBIG));
     }
     let bytes = &bytes[..bytes.len().min(room as usize)];
-    contents.write(offset, bytes)?;
+    kernel.write_file(&file.inode, contents, offset, bytes)?;
     position.set(offset + bytes.len() as u64);
     kernel.modified(&file.inode, &file.path);
     Ok(bytes.len())

@@ -2,6 +2,8 @@
 //!
 //! The host's kernel answers the other calls on memory, and every `mmap` without a file. A machine has no swap space,
 //! so all pages count as resident and locked.
+use std::{os::unix::fs::MetadataExt, sync::Arc};
+
 use crate::{
     HOME,
     linux::{
@@ -30,7 +32,13 @@ pub fn mmap(
         // A shared mapping of a host file would not show the guest's later writes, so a file in the machine's home is
         // copied first. System files are not copied, because they are large and programs do not write them.
         if flags.has(libc::MAP_SHARED) && file.path.starts_with(HOME.as_bytes()) {
-            contents.make_writable(&file.path, u64::MAX)?;
+            contents.make_writable(&file.path)?;
+        }
+        // A mapping that `mprotect` makes writable later is not noticed, so its writes are never lost.
+        if flags.has(libc::MAP_SHARED) && protection.has(libc::PROT_WRITE) && file.is_writable() {
+            contents.with_shadow(|shadow| shadow.is_mapped = true);
+            kernel.mapped_files.retain(|_, inode| inode.strong_count() > 0);
+            kernel.mapped_files.insert(contents.real()?.metadata()?.ino(), Arc::downgrade(&file.inode));
         }
         kernel.name_mapping(contents, &file.path);
     }
@@ -47,21 +55,36 @@ pub fn mmap(
     }
 }
 
-/// Forwards the call to the host, just to validate the arguments. There is nothing to flush, because all files that a
-/// guest can write are in memory.
-pub fn msync(kernel: &mut Kernel, address: Address, len: usize, flags: Flags) -> Answer {
+/// With `MS_SYNC`, syncs each file that is mapped in the range, as a whole.
+pub fn msync(kernel: &mut Kernel, address: Address, len: usize, flags: Flags) -> Answer<()> {
+    check_mapped(kernel, address, len, flags)?;
+    if !flags.has(libc::MS_SYNC) {
+        return Ok(());
+    }
+    let mappings = kernel.process().image.tracee.mappings().into_iter();
+    let within = mappings.filter(|it| it.is_shared() && it.range.start < (address + len).0 && address.0 < it.range.end);
+    let mut files: Vec<_> = within.filter_map(|mapping| kernel.mapped_files.get(&mapping.inode)?.upgrade()).collect();
+    files.dedup_by_key(|inode| inode.number);
+    // A call can wait for only one sync, so any further files are synced at once.
+    let Some((first, further)) = files.split_first() else { return Ok(()) };
+    kernel.sync_file(first)?;
+    Ok(further.iter().filter_map(|inode| inode.contents()).try_for_each(|contents| contents.sync())?)
+}
+
+/// Lets the host's `msync` validate a range and these flags.
+fn check_mapped(kernel: &Kernel, address: Address, len: usize, flags: Flags) -> Answer {
     let args = [address.0, len as u64, flags.0 as u64, 0, 0, 0];
     kernel.process().image.tracee.inject(kernel.thread().real, libc::SYS_msync, args)
 }
 
 pub fn mincore(kernel: &mut Kernel, address: Address, len: usize, result: Address) -> Answer<()> {
     ensure(len <= isize::MAX as usize, libc::ENOMEM)?;
-    msync(kernel, address, len, Flags(libc::MS_ASYNC))?;
+    check_mapped(kernel, address, len, Flags(libc::MS_ASYNC))?;
     kernel.put_bytes(result, &vec![1; len.div_ceil(PAGE_BYTES)])
 }
 
 pub fn mlock(kernel: &mut Kernel, address: Address, len: usize) -> Answer {
-    msync(kernel, Address(address.0 - address.0 % PAGE_BYTES as u64), len, Flags(libc::MS_ASYNC))
+    check_mapped(kernel, Address(address.0 - address.0 % PAGE_BYTES as u64), len, Flags(libc::MS_ASYNC))
 }
 
 pub fn munlock(kernel: &mut Kernel, address: Address, len: usize) -> Answer {

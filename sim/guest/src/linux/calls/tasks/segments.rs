@@ -19,7 +19,7 @@ pub fn shmget(kernel: &mut Kernel, key: i32, size: usize, flags: Flags) -> Answe
     ensure(key == libc::IPC_PRIVATE || flags.has(libc::IPC_CREAT), libc::ENOENT)?;
     ensure(size > 0, libc::EINVAL).and(ensure(!flags.has(libc::SHM_HUGETLB), libc::ENOMEM))?;
     let contents = Contents::empty(&kernel.disk, format!("/SYSV{key:08x}").as_bytes())?;
-    contents.set_size(size as u64)?;
+    contents.resize(size as u64, 0..0)?;
     let inode = kernel.create_inode(Kind::Regular(contents), flags.0 as u32 & 0o777);
     let id = inode.number as i32;
     kernel.segments.insert(id, Segment { key, inode, creator: kernel.pid, is_removed: false });

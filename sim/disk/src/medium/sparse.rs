@@ -77,11 +77,11 @@ impl Sparse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seed::{Rng, Seed};
+    use crate::{Rng, seeded};
 
     #[test]
     fn agrees_with_a_plain_vector() {
-        let (mut rng, mut sparse, mut plain) = (Seed(1).rng(), Sparse::default(), Vec::new());
+        let (mut rng, mut sparse, mut plain) = (seeded(1), Sparse::default(), Vec::new());
         for _ in 0..2_000 {
             let (offset, len) = ((rng.next_u64() % 20_000) as usize, (rng.next_u64() % 9_000) as usize);
             match rng.next_u64() % 4 {

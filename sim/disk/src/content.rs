@@ -18,7 +18,7 @@ use super::medium::{
     durable_file::{BLOCK, DurableFile, SECTOR, sectors, units},
     extents::Extents,
 };
-use crate::seed::Rng;
+use crate::Rng;
 
 /// Invariants:
 /// - `len` and `allocated` are the values after all pending changes.
@@ -30,7 +30,13 @@ pub struct Content {
     clean: usize,
     len: u64,
     allocated: Extents,
+    /// The number of changes so far, including those that are durable.
+    changes: usize,
 }
+
+/// A moment in the life of a file. See [`Content::sync_until`].
+#[derive(Debug, Clone, Copy)]
+pub struct Mark(usize);
 
 #[derive(Clone)]
 enum Change {
@@ -66,11 +72,15 @@ enum Loss {
 impl Content {
     pub fn new(durable: DurableFile) -> Content {
         let (len, allocated) = (durable.len(), durable.allocated().clone());
-        Content { durable, pending: Vec::new(), clean: 0, len, allocated }
+        Content { durable, pending: Vec::new(), clean: 0, len, allocated, changes: 0 }
     }
 
     pub fn len(&self) -> u64 {
         self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
     }
 
     pub fn durable(&self) -> &DurableFile {
@@ -102,6 +112,7 @@ impl Content {
     fn change(&mut self, change: Change) {
         change.account(&mut self.len, &mut self.allocated);
         self.pending.push(change);
+        self.changes += 1;
     }
 
     /// Returns the bytes that a process would read, which are the durable bytes with all pending changes applied.
@@ -157,6 +168,23 @@ impl Content {
         }
         assert_eq!(self.durable.len(), self.len);
         assert_eq!(self.durable.allocated(), &self.allocated);
+    }
+
+    pub fn mark(&self) -> Mark {
+        Mark(self.changes)
+    }
+
+    /// Completes a sync that was called at `mark`. The changes that were made while it ran stay pending.
+    pub fn sync_until(&mut self, Mark(changes): Mark) {
+        let later = (self.changes - changes).min(self.pending.len() - self.clean);
+        if later == 0 {
+            return self.sync();
+        }
+        let later = self.pending.split_off(self.pending.len() - later);
+        self.modify_durable(|_| ());
+        self.sync();
+        self.pending.extend(later);
+        self.modify_durable(|_| ());
     }
 
     /// Makes the current content of the dirty sectors and the file's length durable. Clean changes in other sectors
@@ -388,7 +416,7 @@ fn choose_versions(pending: &[Change], loss: Loss, rng: &mut impl Rng) -> (BTree
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seed::Seed;
+    use crate::seeded;
 
     fn synced(len: usize) -> Content {
         let mut content = Content::default();
@@ -406,7 +434,7 @@ mod tests {
     /// Simulates a power loss on the result of `make` with 3,000 seeds, and returns the distinct outcomes.
     fn outcomes(make: impl Fn() -> Content) -> BTreeSet<String> {
         let lose = |seed| {
-            let (mut content, mut rng) = (make(), Seed(seed).rng());
+            let (mut content, mut rng) = (make(), seeded(seed));
             content.lose_power(&mut rng);
             assert!(content.pending.is_empty() && content.durable.len() == content.len());
             letters(&content)
@@ -461,7 +489,7 @@ mod tests {
 
     #[test]
     fn synced_bytes_are_never_lost() {
-        let mut rng = Seed(1).rng();
+        let mut rng = seeded(1);
         for _ in 0..200 {
             let (mut content, mut plain) = (Content::default(), Vec::new());
             for _ in 0..rng.next_u64() % 20 {
@@ -488,12 +516,26 @@ mod tests {
     }
 
     #[test]
+    fn sync_does_not_cover_a_write_that_came_while_it_ran() {
+        let found = outcomes(|| {
+            let mut content = synced(SECTOR as usize);
+            content.write(0, vec![b'a'; SECTOR as usize]);
+            let mark = content.mark();
+            content.write(0, vec![b'b'; 2 * SECTOR as usize]);
+            content.sync_until(mark);
+            assert_eq!(letters(&content), "bb");
+            content
+        });
+        assert_eq!(found, ["a", "b", "a\0", "ab", "b\0", "bb"].map(String::from).into());
+    }
+
+    #[test]
     fn lost_sectors_are_counted() {
         let (mut kept, mut lost) = (0, 0);
         for seed in 0..100 {
             let mut content = synced(SECTOR as usize);
             content.write(0, vec![b'x'; 10]);
-            match content.lose_power(&mut Seed(seed).rng()) {
+            match content.lose_power(&mut seeded(seed)) {
                 0 => kept += u64::from(letters(&content) == "x"),
                 1 => lost += u64::from(letters(&content) == "."),
                 many => panic!("{many} of one sector"),

@@ -69,11 +69,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::seed::{Rng, Seed};
+    use crate::{Rng, seeded};
 
     #[test]
     fn agrees_with_a_plain_set() {
-        let (mut rng, mut extents, mut plain) = (Seed(1).rng(), Extents::default(), BTreeSet::new());
+        let (mut rng, mut extents, mut plain) = (seeded(1), Extents::default(), BTreeSet::new());
         for _ in 0..5_000 {
             let start = rng.next_u64() % 40;
             let range = start..start + rng.next_u64() % 12;

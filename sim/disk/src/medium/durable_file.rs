@@ -28,6 +28,10 @@ impl DurableFile {
         self.bytes.len()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// Fills `window` with the bytes at `offset`, and with zeros beyond the end.
     pub fn read(&self, offset: u64, window: &mut [u8]) {
         self.bytes.read(offset, window);

@@ -7,12 +7,9 @@
 //! Invariants:
 //! - Every fault that was injected ends, at the latest when all faults do.
 //! - Faults that overlap are independent: none ends another one, and each counts its own effects.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+mod targets;
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_history::{Event, NodeNumber, Text, outcome::ExpectedOutcome};
 use detcd_world::{
@@ -20,24 +17,16 @@ use detcd_world::{
     executor::{self, SimTime},
     seed::Seed,
 };
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, join_all};
 use parking_lot::Mutex;
 
+use self::targets::Chosen;
 pub use crate::faults::context::Injected;
 use crate::{
-    faults::{
-        Targets,
-        context::{Context, EarlyEnds, Injection, State, change_count},
-    },
-    monitor::{
-        recorder::Recorder,
-        target::{Candidates, Order, Target},
-    },
+    faults::context::{Context, EarlyEnds, Injection, State, change_count},
+    monitor::{recorder::Recorder, target::Order},
     programs::{Guest, calls::Interceptor},
-    scenario::{
-        Cue,
-        schedule::{PlannedFault, Schedule, Start},
-    },
+    scenario::schedule::{PlannedFault, Schedule, Start},
     workload::Operator,
 };
 
@@ -101,14 +90,6 @@ pub struct InjectorOptions {
     pub expected_outcome: ExpectedOutcome,
 }
 
-/// The targets chosen for a fault: nodes, the machine of a program, or the calls of a program or machine.
-#[derive(Default)]
-struct Chosen {
-    nodes: Vec<NodeNumber>,
-    guest: Option<Guest>,
-    calls_of: Option<String>,
-}
-
 impl Injector {
     pub fn start(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
         let InjectorOptions {
@@ -136,7 +117,7 @@ impl Injector {
             end,
             state: Mutex::default(),
         };
-        let changes_membership = |planned: &&PlannedFault| planned.fault.properties().changes_membership;
+        let changes_membership = |planned: &&PlannedFault| planned.properties().changes_membership;
         let injector = Injector {
             fault_stats: Arc::new(Mutex::new(count_planned(schedule))),
             context: Arc::new(context),
@@ -364,22 +345,6 @@ impl Injector {
         }
     }
 
-    /// Waits for the cue, and returns the targets that the fault has at that moment.
-    async fn wait_for_cue(&self, planned: &PlannedFault, cue: &Cue) -> Option<Chosen> {
-        Some(match cue {
-            Cue::Node { trigger, by } => {
-                let node = self.context.recorder.wait_for(*trigger, by.unwrap_or(planned.target)).await.ok()?;
-                let is_target = by.is_none() && planned.target != Target::All && planned.program.is_none();
-                if is_target { Chosen { nodes: vec![node], ..Chosen::default() } } else { self.choose(planned) }
-            }
-            Cue::Write(trigger) => {
-                let machine = self.context.interceptor.wait_for(trigger.clone()).await.ok()?;
-                let is_target = planned.program.as_ref() == Some(&trigger.program);
-                if is_target { self.choose_program(planned, &machine) } else { self.choose(planned) }
-            }
-        })
-    }
-
     async fn inject(&self, planned: &PlannedFault, targets: &Chosen, end: Duration) {
         let name = self.begin(planned, targets);
         self.inject_until(planned, targets, &name, end).await;
@@ -389,70 +354,21 @@ impl Injector {
     /// effects.
     async fn inject_until(&self, planned: &PlannedFault, chosen: &Chosen, name: &Text, end: Duration) {
         let targets = &chosen.nodes;
-        let guest = chosen.guest.as_ref();
         let (order, seed, dropped_at) = (planned.order, planned.seed, planned.dropped_at);
         let id = &planned.id.to_string();
         let program = chosen.calls_of.as_deref();
-        let injection = Injection { context: &self.context, id, targets, guest, program, end, dropped_at, order, seed };
-        let effects = planned.fault.inject(&injection).await;
+        let inject = async |guest| {
+            let context = &self.context;
+            planned
+                .fault
+                .inject(&Injection { context, id, targets, guest, program, end, dropped_at, order, seed })
+                .await
+        };
+        let effects = match &chosen.guests[..] {
+            [] => inject(None).await,
+            guests => join_all(guests.iter().map(Some).map(inject)).await.into_iter().sum(),
+        };
         self.finish(planned, targets, name, effects);
-    }
-
-    /// Chooses the fault's targets. The result is empty if there is no target now.
-    fn choose(&self, planned: &PlannedFault) -> Chosen {
-        match &planned.program {
-            Some(program) => self.choose_program(planned, program),
-            None => {
-                Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), ..Chosen::default() }
-            }
-        }
-    }
-
-    fn choose_program(&self, planned: &PlannedFault, program: &str) -> Chosen {
-        if planned.fault.properties().targets == Targets::Program {
-            return Chosen { calls_of: Some(program.to_owned()), ..Chosen::default() };
-        }
-        let mut running: Vec<_> =
-            self.context.guests.iter().filter(|guest| guest.is_called(program) && guest.works()).collect();
-        let has_process = |guest: &&Guest| planned.fault.process().is_some_and(|it| !guest.processes(it).is_empty());
-        if running.iter().any(has_process) {
-            running.retain(has_process);
-        }
-        let guest = (!running.is_empty()).then(|| planned.seed.child("guest", 0).draws().one_of(&running).clone());
-        Chosen { guest, ..Chosen::default() }
-    }
-
-    /// The nodes among which this fault may choose its target.
-    fn candidates(&self, planned: &PlannedFault) -> Candidates {
-        let Context { cluster, recorder, state, .. } = &*self.context;
-        let moving =
-            if planned.fault.properties().moves_members { state.lock().moving.clone() } else { BTreeSet::new() };
-        let (leader, all) = (recorder.leader(), cluster.numbers().filter(|number| !moving.contains(number)));
-        let (running, idle): (Vec<_>, Vec<_>) = all.partition(|number| self.context.works(*number));
-        Candidates {
-            leader,
-            learners: running.iter().copied().filter(|number| recorder.is_learner(*number)).collect(),
-            running,
-            spares: idle.into_iter().filter(|number| number.0 > self.context.initial_members).collect(),
-        }
-    }
-
-    /// Returns the reason why the fault cannot be injected now, or `None` if it can be injected.
-    fn obstacle(&self, planned: &PlannedFault, Chosen { nodes: targets, guest, calls_of }: &Chosen) -> Option<String> {
-        let moves_members = planned.fault.properties().moves_members;
-        let is_moving = |target: &NodeNumber| self.context.state.lock().moving.contains(target);
-        if self.context.state.lock().is_told_to_end(&planned.id.to_string()) {
-            return Some("it was told to end".into());
-        }
-        if targets.is_empty() {
-            return (guest.is_none() && calls_of.is_none())
-                .then(|| format!("there was no target (on = {})", planned.on()));
-        }
-        if moves_members && targets.iter().any(is_moving) {
-            return Some("another fault was replacing or moving its target".into());
-        }
-        let costs_quorum = planned.keep_quorum && !self.context.can_spare(&*planned.fault, targets, planned.order);
-        costs_quorum.then(|| "no quorum would have remained".into())
     }
 
     /// Records why a fault could not be injected before its time was over.
@@ -461,10 +377,10 @@ impl Injector {
     }
 
     /// Counts and records the fault. Returns its name in the history.
-    fn begin(&self, planned: &PlannedFault, Chosen { nodes: targets, guest, calls_of }: &Chosen) -> Text {
-        let program = guest.as_ref().map(Guest::name).or(calls_of.as_deref());
-        let name: Text = Arc::from(program.map_or_else(|| name(planned, targets), |program| name(planned, &[program])));
-        let properties = planned.fault.properties();
+    fn begin(&self, planned: &PlannedFault, Chosen { nodes: targets, guests, calls_of }: &Chosen) -> Text {
+        let programs: Vec<_> = guests.iter().map(Guest::name).chain(calls_of.as_deref()).collect();
+        let name: Text = if programs.is_empty() { name(planned, targets) } else { name(planned, &programs) }.into();
+        let properties = planned.properties();
         let mut state = self.context.state.lock();
         state.active.insert(name.clone());
         let began_at = self.context.time.now();
@@ -491,7 +407,7 @@ impl Injector {
     /// Updates the counts in `state` that track what the active faults affect. `change` is 1 when the fault begins, and
     /// -1 when it ends.
     fn affect(&self, planned: &PlannedFault, targets: &[NodeNumber], state: &mut State, change: i32) {
-        let properties = planned.fault.properties();
+        let properties = planned.properties();
         if properties.is_harmless {
             return;
         }
@@ -510,7 +426,7 @@ impl Injector {
     }
 
     fn finish(&self, planned: &PlannedFault, targets: &[NodeNumber], name: &Text, effects: u64) {
-        let properties = planned.fault.properties();
+        let properties = planned.properties();
         let mut state = self.context.state.lock();
         state.active.remove(name);
         if let Some(injected) = state.injected.get_mut(&planned.id.to_string()) {

@@ -1,0 +1,106 @@
+//! Reads the marks with which programs print a history: one JSON object for each call to a store, and one for its end.
+//!
+//! The objects are those that `check-history` reads, either as JSON lines or as Jepsen's records. Each process numbers
+//! its calls by itself, so the numbers are replaced here by ones that are unique in the run.
+use std::{collections::BTreeMap, time::Duration};
+
+use detcd_history::{OperationPhase, ProgramEvent};
+use detcd_world::executor::SimTime;
+use serde_json::{Map, Value};
+
+const FORM: &str =
+    r#"a JSON object such as {"call":1,"op":"put","key":"a","value":"b"} or {"return":1,"outcome":"ok"}"#;
+/// The fields that a report shows of a call and of its end.
+const SHOWN: [&str; 7] = ["op", "f", "key", "value", "from", "to", "swapped"];
+/// A report shows only the length of a longer list.
+const ELEMENTS_SHOWN: usize = 8;
+
+#[derive(Default)]
+pub struct Operations {
+    /// The number and the time of each call without an end, by its machine and by the id that its process has given it.
+    open: BTreeMap<(String, String), (u64, Duration)>,
+    last_number: u64,
+}
+
+impl Operations {
+    /// Turns a mark into an event.
+    ///
+    /// # Errors
+    /// The error says what was expected instead.
+    pub fn read(&mut self, machine: &str, mark: &str) -> Result<ProgramEvent, String> {
+        let mut fields: Map<String, Value> = serde_json::from_str(mark).map_err(|_| FORM.to_owned())?;
+        let (id_field, phase) = kind_of(&fields)?;
+        let id = &fields[id_field];
+        let key = (machine.to_owned(), id.as_str().map_or_else(|| id.to_string(), str::to_owned));
+        let now = SimTime::current().now();
+        let number = if phase == OperationPhase::Called {
+            self.last_number += 1;
+            match self.open.insert(key, (self.last_number, now)) {
+                Some(_) => return Err(format!("an end of the open call {id} before its id is used again")),
+                None => self.last_number,
+            }
+        } else {
+            match self.open.remove(&key) {
+                None => return Err(format!("an earlier line with which this process has begun the call {id}")),
+                Some((_, called)) if called == now => {
+                    return Err("the line of a call to be printed before the call is made; flush each line".into());
+                }
+                Some((number, _)) => number,
+            }
+        };
+        let text = describe(&fields, phase);
+        fields.insert(id_field.into(), number.into());
+        if id_field == "call" {
+            fields.insert("client".into(), machine.into());
+        }
+        // Only the order of the lines counts, and Jepsen's indexes of different processes would contradict it.
+        fields.remove("index");
+        Ok(ProgramEvent::Operation { number, phase, text: text.into(), line: Value::from(fields).to_string().into() })
+    }
+
+    /// Leaves the open calls of a machine without an end, because its process has ended.
+    pub fn ended(&mut self, machine: &str) {
+        self.open.retain(|(other, _), _| other != machine);
+    }
+}
+
+/// Returns the field that identifies the call, and whether the line begins the call or how it ends it.
+fn kind_of(fields: &Map<String, Value>) -> Result<(&'static str, OperationPhase), String> {
+    let has = |name| fields.get(name).is_some_and(|value| !value.is_null());
+    let word = |name| fields.get(name).and_then(Value::as_str).unwrap_or_default();
+    let (id_field, outcome) = match [has("call"), has("return"), has("process")] {
+        [true, true, _] => return Err("one line before the call is made, and another one when it has ended".into()),
+        [true, ..] => return Ok(("call", OperationPhase::Called)),
+        [_, true, _] => ("return", word("outcome")),
+        [.., true] if word("type") == "invoke" => return Ok(("process", OperationPhase::Called)),
+        [.., true] => ("process", word("type")),
+        _ => return Err(FORM.into()),
+    };
+    match (id_field, outcome) {
+        (_, "ok") => Ok((id_field, OperationPhase::Succeeded)),
+        (_, "fail") => Ok((id_field, OperationPhase::Failed)),
+        ("return", "unknown") | ("process", "info") => Ok((id_field, OperationPhase::Unknown)),
+        ("return", _) => Err("the outcome ok, fail or unknown".into()),
+        _ => Err("the type invoke, ok, fail or info".into()),
+    }
+}
+
+/// Describes a call, such as `put a "b"`, or its end, such as `ok "b"`.
+fn describe(fields: &Map<String, Value>, phase: OperationPhase) -> String {
+    let (first, names) = match phase {
+        OperationPhase::Called => (None, &SHOWN[..]),
+        OperationPhase::Succeeded => (Some("ok".to_owned()), &SHOWN[3..]),
+        OperationPhase::Failed => return "it has had no effect".into(),
+        OperationPhase::Unknown => return "its outcome is unknown".into(),
+    };
+    let show = |name: &&str| {
+        Some(match (*name, fields.get(*name)?) {
+            ("op" | "f" | "key", Value::String(word)) => word.clone(),
+            ("key" | "value", Value::Null) if phase == OperationPhase::Called => return None,
+            (_, Value::Array(list)) if list.len() > ELEMENTS_SHOWN => format!("a list of {}", list.len()),
+            ("from" | "to" | "swapped", value) => format!("{name} {value}"),
+            (_, value) => value.to_string(),
+        })
+    };
+    first.into_iter().chain(names.iter().filter_map(show)).collect::<Vec<_>>().join(" ")
+}

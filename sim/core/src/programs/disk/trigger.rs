@@ -1,0 +1,99 @@
+//! The moment of a program's operation on a file, at which a fault can strike.
+use std::fmt;
+
+use detcd_guest::{DiskOp, DiskOpKind, HOME};
+use detcd_oracle::programs::begins_with;
+
+use crate::programs::calls::Moment;
+
+/// Each operation with its word in a scenario.
+const OPERATIONS: [(DiskOpKind, &str); 6] = [
+    (DiskOpKind::Sync, "fsync"),
+    (DiskOpKind::Write, "write_file"),
+    (DiskOpKind::Truncate, "truncate"),
+    (DiskOpKind::Create, "create_file"),
+    (DiskOpKind::Rename, "rename"),
+    (DiskOpKind::Remove, "remove_file"),
+];
+
+/// Its text has the form `before|after OPERATION [COUNT] [of PATH]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileTrigger {
+    pub moment: Moment,
+    pub kind: DiskOpKind,
+    pub count: u64,
+    /// Only the operations on matching paths count. See [`matches_path`].
+    pub path: String,
+}
+
+/// Returns the word for an operation, or `None` if no trigger can wait for it.
+pub fn word_of(kind: DiskOpKind) -> Option<&'static str> {
+    OPERATIONS.into_iter().find(|(other, _)| *other == kind).map(|(_, word)| word)
+}
+
+/// Whether the pattern matches the whole path. `*` stands for any characters other than `/`. A pattern that ends with
+/// `/` matches everything below that directory, and an empty one matches all paths.
+pub fn matches_path(path: &str, pattern: &str) -> bool {
+    let relative = pattern.strip_prefix(HOME).and_then(|rest| rest.strip_prefix('/')).or(pattern.strip_prefix("./"));
+    match relative.unwrap_or(pattern) {
+        pattern if pattern.is_empty() || pattern.ends_with('/') => begins_with(path, pattern),
+        pattern => begins_with(&format!("{path}\0"), &format!("{pattern}\0")),
+    }
+}
+
+impl FileTrigger {
+    /// Returns `None` if the text is not about an operation on a file.
+    ///
+    /// # Errors
+    /// The result is an error if the text is about such an operation, but has a mistake.
+    pub fn parse(text: &str) -> Option<Result<FileTrigger, String>> {
+        let (kind, word) =
+            text.split_whitespace().take(2).find_map(|word| OPERATIONS.into_iter().find(|(_, it)| *it == word))?;
+        let (head, path) = text.split_once(" of ").unwrap_or((text, ""));
+        let trigger = Moment::read(head).map(|(moment, count)| FileTrigger { moment, kind, count, path: path.into() });
+        let expected =
+            format!("expected before|after {word} [COUNT] [of PATH], such as `before {word} 2 of data/*.log`");
+        Some(trigger.ok_or(expected))
+    }
+
+    pub(super) fn selects(&self, moment: Moment, op: &DiskOp) -> bool {
+        self.moment == moment && self.kind == op.kind && matches_path(op.path, &self.path)
+    }
+}
+
+/// Formats the trigger as in scenario files.
+impl fmt::Display for FileTrigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.moment, word_of(self.kind).expect("it was parsed from its word"))?;
+        if self.count > 1 {
+            write!(f, " {}", self.count)?;
+        }
+        if self.path.is_empty() { Ok(()) } else { write!(f, " of {}", self.path) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trigger_is_printed_as_it_was_read() {
+        for text in ["before fsync", "after rename 2", "after write_file 3 of a of b", "before truncate of wal/*"] {
+            assert_eq!(FileTrigger::parse(text).unwrap().unwrap().to_string(), text);
+        }
+        for text in ["rename", "after fsync 0", "after rename to a", "before fsync 2 after serving"] {
+            assert!(FileTrigger::parse(text).unwrap().is_err(), "{text}");
+        }
+        assert!(FileTrigger::parse("after write 2").is_none());
+    }
+
+    #[test]
+    fn a_pattern_matches_a_whole_path_or_everything_below_a_directory() {
+        for pattern in ["", "data/", "data/*.log", "/machine/data/1.log", "./data/1.log", "*/*"] {
+            assert!(matches_path("data/1.log", pattern), "{pattern}");
+        }
+        for pattern in ["data", "*.log", "data/*.l", "/data/"] {
+            assert!(!matches_path("data/1.log", pattern), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Changes directory entries, and keeps each change in the journal until it is durable.
+use std::sync::Arc;
+
+use detcd_disk::{Rng, Scope};
+
+use super::{Disk, directory::Entry, inode::Inode};
+use crate::Loss;
+
+/// The most pending changes. A file system also commits its journal by itself when that is full. The limit is needed
+/// because each removed file keeps a descriptor of the host as long as its removal is pending.
+const PENDING_MAX: usize = 1024;
+
+/// A change, as the entries were before it. A creation has no `from`, a removal has no `to`, and a rename has both.
+pub(super) struct NameChange {
+    from: Option<Entry>,
+    to: Option<Entry>,
+    /// The inode number of the file that gets or loses a name.
+    file: u64,
+}
+
+impl NameChange {
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.from.iter().chain(&self.to)
+    }
+
+    fn describe(&self) -> Loss {
+        let path = |entry: &Option<Entry>| entry.as_ref().and_then(Entry::disk_path);
+        let directory = &self.entries().last().expect("a change has an entry").directory;
+        Loss::Name { from: path(&self.from), to: path(&self.to), directory: directory.disk_path().unwrap_or_default() }
+    }
+}
+
+impl Entry {
+    /// Points this entry at `inode`, or removes the entry if `inode` is `None`.
+    fn set(&self, inode: Option<Arc<Inode>>, wall_ns: u64) {
+        self.directory.touch(wall_ns);
+        let changed = self.directory.status().changed;
+        inode.iter().chain(&self.inode).for_each(|inode| inode.status.lock().changed = changed);
+        self.directory.set_entry(&self.name, inode);
+    }
+}
+
+impl Disk {
+    /// Gives a file a name that is still free.
+    pub(in crate::linux) fn link(&self, entry: &Entry, inode: &Arc<Inode>, wall_ns: u64) {
+        entry.set(Some(inode.clone()), wall_ns);
+        self.record(NameChange { from: None, to: Some(entry.clone()), file: inode.number }, Scope::default());
+    }
+
+    pub(in crate::linux) fn unlink(&self, entry: &Entry, inode: &Inode, wall_ns: u64) {
+        entry.set(None, wall_ns);
+        let scope = Scope { removed_directory: inode.is_directory().then_some(inode.number), ..Scope::default() };
+        self.record(NameChange { from: Some(entry.clone()), to: None, file: inode.number }, scope);
+    }
+
+    /// Moves the file of `old` to `new`. The file of `new` is replaced or, with `exchanges`, moved to `old`.
+    pub(in crate::linux) fn rename(&self, old: &Entry, new: &Entry, exchanges: bool, wall_ns: u64) {
+        let moved = old.inode.as_ref().expect("the file exists");
+        new.set(Some(moved.clone()), wall_ns);
+        old.set(new.inode.clone().filter(|_| exchanges), wall_ns);
+        let other_directory = new.inode.as_ref().filter(|inode| inode.is_directory()).map(|inode| inode.number);
+        let has_directory = moved.is_directory() || other_directory.is_some();
+        let scope = Scope {
+            removed_directory: other_directory.filter(|_| !exchanges),
+            moves_directory: has_directory && old.directory.number != new.directory.number,
+            ..Scope::default()
+        };
+        self.record(NameChange { from: Some(old.clone()), to: Some(new.clone()), file: moved.number }, scope);
+    }
+
+    fn record(&self, change: NameChange, scope: Scope) {
+        let names = change.entries().map(|entry| (entry.directory.number, entry.name.clone())).collect();
+        let is_on_disk = change.entries().all(|entry| entry.disk_path().is_some());
+        let mut journal = self.journal.lock();
+        if journal.pending().len() >= PENDING_MAX {
+            journal.commit(|_| true);
+        }
+        journal.push(change, Scope { names, ..scope });
+        if !is_on_disk {
+            journal.commit(|change| change.entries().any(|entry| entry.disk_path().is_none()));
+        }
+    }
+
+    /// Does for the names what a successful fsync of this file or directory does.
+    ///
+    /// The creation of the directories above it becomes durable, too. `fsync(2)` does not promise that, but every file
+    /// system of Linux does it, and hardly any server syncs the parent of its data directory.
+    pub(in crate::linux) fn sync_names(&self, inode: &Arc<Inode>) {
+        let mut journal = self.journal.lock();
+        if inode.is_directory() {
+            journal.sync(inode.number);
+        }
+        let saved = inode.ancestors().filter(|inode| inode.is_directory() || self.fsync_saves_name);
+        let saved: Vec<_> = saved.map(|inode| inode.number).collect();
+        let is_saved = |change: &NameChange| change.from.is_none() && saved.contains(&change.file);
+        if journal.pending().any(is_saved) {
+            journal.commit(is_saved);
+        }
+    }
+
+    /// Does for the names what a failed fsync of this file or directory does.
+    pub(in crate::linux) fn fail_sync_of_names(&self, inode: &Inode) {
+        self.journal.lock().mark_clean(inode.number);
+    }
+
+    /// Undoes a random choice of the pending changes, and returns those.
+    pub(super) fn lose_names(&self, rng: &mut impl Rng) -> Vec<Loss> {
+        let mut changes = self.journal.lock().lose_power(rng);
+        changes.retain(|(_, survives)| !survives);
+        let losses = changes.iter().map(|(change, _)| change.describe()).collect();
+        for entry in changes.iter().rev().flat_map(|(change, _)| change.entries()) {
+            entry.directory.set_entry(&entry.name, entry.inode.clone());
+        }
+        losses
+    }
+}

@@ -1,0 +1,209 @@
+//! Keeps a real file and its model in step. The guest reads and maps the real file. The model knows which bytes are
+//! durable, and decides what a power loss leaves of the others.
+//!
+//! Invariant: both have the same bytes, except for what a process has written through a mapping since the last
+//! [`Shadow::capture`].
+use std::{
+    fs, io,
+    ops::Range,
+    os::{fd::AsRawFd, unix::fs::FileExt},
+    sync::Arc,
+};
+
+use detcd_disk::{BLOCK, Content, Extents, Mark, Rng, SECTOR, units};
+
+use crate::Loss;
+
+/// A file is synced when this many bytes were written without a sync, because the model keeps each pending write in
+/// memory. Linux also writes dirty pages back by itself when there are too many.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// The number of bytes that are compared at a time.
+const WINDOW_BYTES: u64 = 1 << 20;
+
+pub struct Shadow {
+    pub real: Arc<fs::File>,
+    model: Content,
+    pending_bytes: usize,
+    /// Whether a process may have written through a mapping.
+    pub is_mapped: bool,
+    has_failed_sync: bool,
+}
+
+impl Shadow {
+    /// Takes over a real file, whose bytes all count as durable.
+    pub fn new(real: fs::File, len: u64) -> io::Result<Shadow> {
+        let model = Content::default();
+        let mut shadow =
+            Shadow { real: Arc::new(real), model, pending_bytes: 0, is_mapped: false, has_failed_sync: false };
+        shadow.model.set_len(len);
+        for window in windows(0..len) {
+            shadow.model.write(window.start, shadow.read_real(&window)?);
+            shadow.model.sync();
+        }
+        Ok(shadow)
+    }
+
+    pub fn len(&self) -> u64 {
+        self.model.len()
+    }
+
+    /// Whether a write to this range needs blocks that the file does not have.
+    pub fn needs_space(&self, range: Range<u64>) -> bool {
+        self.model.allocated().missing(units(&range, BLOCK)) > 0
+    }
+
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.capture(offset..offset + bytes.len() as u64)?;
+        self.real.write_all_at(bytes, offset)?;
+        self.model.write(offset, bytes.to_vec());
+        self.pending_bytes += bytes.len();
+        if self.pending_bytes > PENDING_BYTES_MAX { self.sync() } else { Ok(()) }
+    }
+
+    /// Sets the length, and reserves space for the bytes in `reserved` that lie within it.
+    pub fn resize(&mut self, len: u64, reserved: Range<u64>) -> io::Result<()> {
+        self.real.set_len(len)?;
+        self.model.resize(len, units(&(reserved.start.min(len)..reserved.end.min(len)), BLOCK));
+        Ok(())
+    }
+
+    /// Replaces a range by zeros, and keeps the length.
+    pub fn punch_hole(&mut self, range: Range<u64>) -> io::Result<()> {
+        self.capture(range.clone())?;
+        let hole = range.start..range.end.min(self.len());
+        for window in self.data_within(hole).into_iter().flat_map(windows) {
+            self.model.write(window.start, vec![0; (window.end - window.start) as usize]);
+        }
+        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+        // SAFETY: the call touches no memory.
+        match unsafe {
+            libc::fallocate(self.real.as_raw_fd(), mode, range.start as i64, (range.end - range.start) as i64)
+        } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+
+    /// Begins a sync, which covers the changes that were made until now.
+    pub fn begin_sync(&mut self) -> io::Result<Mark> {
+        self.capture(0..self.len())?;
+        Ok(self.model.mark())
+    }
+
+    pub fn finish_sync(&mut self, mark: Mark) {
+        self.model.sync_until(mark);
+        self.pending_bytes = 0;
+    }
+
+    /// Ends a sync that has failed. No later sync writes what this one should have written.
+    pub fn fail_sync(&mut self) {
+        self.has_failed_sync |= self.model.mark_clean() > 0;
+    }
+
+    pub fn sync(&mut self) -> io::Result<()> {
+        self.begin_sync().map(|mark| self.finish_sync(mark))
+    }
+
+    /// Undoes a random part of the pending changes, and describes that part.
+    pub fn lose_power(&mut self, path: String, rng: &mut impl Rng) -> io::Result<Option<Loss>> {
+        self.capture(0..self.len())?;
+        let len_before = self.len();
+        let has_failed_sync = std::mem::take(&mut self.has_failed_sync);
+        let unchanged = self.model.unchanged_sectors();
+        self.is_mapped = false;
+        self.pending_bytes = 0;
+        if !self.model.has_pending() {
+            return Ok(None);
+        }
+        // Only the sectors with data before or after the loss can differ.
+        let mut suspects = Extents::default();
+        self.data_within(0..len_before).iter().for_each(|range| suspects.insert(units(range, SECTOR)));
+        self.model.lose_power(rng);
+        self.model.durable().written().within(0..u64::MAX).for_each(|sectors| suspects.insert(sectors));
+        unchanged.within(0..u64::MAX).for_each(|sectors| suspects.remove(sectors));
+        let len_after = self.len();
+        self.real.set_len(len_before.max(len_after))?;
+        let mut bytes = 0;
+        let mut first = None;
+        for sectors in suspects.within(0..u64::MAX) {
+            for sector in
+                self.differing(sectors.start * SECTOR..(sectors.end * SECTOR).min(len_before.max(len_after)))?
+            {
+                self.real.write_all_at(&self.read_model(&sector), sector.start)?;
+                bytes += sector.end - sector.start;
+                first.get_or_insert(sector.start);
+            }
+        }
+        self.real.set_len(len_after)?;
+        let offset = first.unwrap_or_default();
+        let loss = Loss::Data { path, bytes, offset, len_before, len_after, has_failed_sync };
+        Ok((bytes > 0 || len_before != len_after).then_some(loss))
+    }
+
+    pub fn settled_sectors(&self) -> Vec<u64> {
+        self.model.settled_sectors()
+    }
+
+    /// Flips a random bit of a durable sector, and returns the offset of its byte.
+    pub fn flip_bit(&mut self, sector: u64, rng: &mut impl Rng) -> io::Result<u64> {
+        let byte = self.model.flip_random_bits(sector, 1, rng).expect("a sector has bits");
+        self.real.write_all_at(&self.read_model(&byte), byte.start).and(Ok(byte.start))
+    }
+
+    /// Adds to the model what processes have written through mappings to the sectors of this range.
+    fn capture(&mut self, range: Range<u64>) -> io::Result<()> {
+        if !self.is_mapped {
+            return Ok(());
+        }
+        let sectors = units(&range, SECTOR);
+        for data in self.data_within(sectors.start * SECTOR..(sectors.end * SECTOR).min(self.len())) {
+            for sector in self.differing(data)? {
+                self.model.write(sector.start, self.read_real(&sector)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes of each sector in which the real file and the model differ. `range` begins with a sector.
+    fn differing(&self, range: Range<u64>) -> io::Result<Vec<Range<u64>>> {
+        let mut all = Vec::new();
+        for window in windows(range) {
+            let real = self.read_real(&window)?;
+            let model = self.read_model(&window);
+            let pairs = real.chunks(SECTOR as usize).zip(model.chunks(SECTOR as usize));
+            let differing = window.step_by(SECTOR as usize).zip(pairs).filter(|(_, (real, model))| real != model);
+            all.extend(differing.map(|(start, (real, _))| start..start + real.len() as u64));
+        }
+        Ok(all)
+    }
+
+    /// Returns the parts of a range that are no holes in the real file. See `SEEK_DATA` in `lseek(2)`.
+    fn data_within(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        // SAFETY: the call touches no memory.
+        let seek = |from: u64, to| u64::try_from(unsafe { libc::lseek(self.real.as_raw_fd(), from as i64, to) }).ok();
+        let mut parts = Vec::new();
+        let mut from = range.start;
+        while let Some(start) = seek(from, libc::SEEK_DATA).filter(|start| *start < range.end) {
+            from = seek(start, libc::SEEK_HOLE).map_or(range.end, |end| end.min(range.end));
+            parts.push(start..from);
+        }
+        parts
+    }
+
+    fn read_real(&self, range: &Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.real.read_exact_at(&mut bytes, range.start).and(Ok(bytes))
+    }
+
+    /// Reads from the model, with zeros beyond its end.
+    fn read_model(&self, range: &Range<u64>) -> Vec<u8> {
+        let len = (range.end - range.start) as usize;
+        let mut bytes = self.model.read(range.start, len);
+        bytes.resize(len, 0);
+        bytes
+    }
+}
+
+fn windows(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    range.clone().step_by(WINDOW_BYTES as usize).map(move |start| start..range.end.min(start + WINDOW_BYTES))
+}

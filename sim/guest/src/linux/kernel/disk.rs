@@ -1,0 +1,147 @@
+//! Performs the operations on the disk, which the simulator may see, delay and fail. See [`Storage`](crate::Storage).
+use std::{ops::Range, rc::Rc, sync::Arc, time::Duration};
+
+use detcd_disk::Mark;
+
+use super::{Kernel, thread::OnSignal};
+use crate::{
+    Admission, DiskOp, DiskOpKind,
+    linux::{
+        abi::{Answer, Errno, Refused},
+        clock::{ClockKind, Deadline, STEP_NS},
+        fs::{Contents, Entry, Inode},
+    },
+};
+
+/// What a call has done on the disk before it waited.
+#[derive(Default)]
+pub struct DiskProgress {
+    announced: Option<DiskOpKind>,
+    sync: Option<Syncing>,
+    /// The result of a write that has only its sync left.
+    pub written: Option<usize>,
+}
+
+#[derive(Clone, Copy)]
+struct Syncing {
+    /// `None` unless a regular file is synced.
+    mark: Option<Mark>,
+    end: Deadline,
+}
+
+impl Kernel {
+    /// Lets the simulator see an operation, and calls `perform` unless the operation has to wait or fails. Without a
+    /// `path`, the file is not on the disk.
+    fn on_disk<T>(
+        &mut self,
+        kind: DiskOpKind,
+        path: Option<String>,
+        needs_space: bool,
+        perform: impl FnOnce(&Kernel) -> Answer<T>,
+    ) -> Answer<T> {
+        // A call that has moved some of its bytes already is one operation, and does not wait for the disk again.
+        let Some(path) = path.filter(|_| self.call().progress == 0 || kind == DiskOpKind::Sync) else {
+            return perform(self);
+        };
+        let op = DiskOp { kind, path: &path, needs_space };
+        if self.call().disk.announced.replace(kind) != Some(kind) && self.machine.storage().announce(&op) {
+            self.spend(STEP_NS);
+            return self.wait_for_disk(self.deadline_in(Duration::ZERO));
+        }
+        match self.machine.storage().admit(&op) {
+            Admission::Wait(time) => self.wait_for_disk(self.deadline_in(time)),
+            Admission::Fail(error) => Err(Errno(error)),
+            Admission::Proceed => perform(self).inspect(|_| self.machine.storage().complete(&op)),
+        }
+    }
+
+    fn deadline_in(&self, time: Duration) -> Deadline {
+        Deadline { clock: ClockKind::Monotonic, ns: self.clock.now_ns + time.as_nanos() as u64 }
+    }
+
+    /// Makes the current call wait. Like any wait for a disk, no signal interrupts it.
+    fn wait_for_disk<T>(&mut self, end: Deadline) -> Answer<T> {
+        self.wait(Rc::default(), Some(end), OnSignal::Finish)
+    }
+
+    pub fn read_file(&mut self, inode: &Arc<Inode>, contents: &Contents, offset: u64, len: usize) -> Answer<Vec<u8>> {
+        self.on_disk(DiskOpKind::Read, inode.disk_path(), false, |_| contents.read(offset, len))
+    }
+
+    pub fn write_file(&mut self, inode: &Arc<Inode>, contents: &Contents, offset: u64, bytes: &[u8]) -> Answer<()> {
+        if self.disk.free_bytes() == 0 {
+            return Err(Refused(libc::ENOSPC));
+        }
+        let needs_space = contents.with_shadow(|shadow| shadow.needs_space(offset..offset + bytes.len() as u64));
+        self.on_disk(DiskOpKind::Write, inode.disk_path(), needs_space, |_| Ok(contents.write(offset, bytes)?))
+    }
+
+    pub fn truncate(&mut self, inode: &Arc<Inode>, path: &[u8], size: u64) -> Answer<()> {
+        self.resize(inode, path, size, 0..0, 0..0)
+    }
+
+    /// Sets the size of a file, reserves space for the bytes in `reserved`, and replaces those in `zeroed` by zeros.
+    pub fn resize(
+        &mut self,
+        inode: &Arc<Inode>,
+        path: &[u8],
+        size: u64,
+        reserved: Range<u64>,
+        zeroed: Range<u64>,
+    ) -> Answer<()> {
+        let contents = inode.contents().ok_or(Errno(libc::EINVAL))?;
+        contents.make_writable(path)?;
+        let needs_space = contents.with_shadow(|shadow| shadow.needs_space(reserved.clone()));
+        self.on_disk(DiskOpKind::Truncate, inode.disk_path(), needs_space, |kernel| {
+            if !zeroed.is_empty() {
+                contents.with_shadow(|shadow| shadow.punch_hole(zeroed))?;
+            }
+            contents.resize(size, reserved)?;
+            kernel.modified(inode, path);
+            Ok(())
+        })
+    }
+
+    /// Creates, renames or removes an entry by calling `change`.
+    pub fn change_name(&mut self, kind: DiskOpKind, entry: &Entry, change: impl FnOnce(&Kernel)) -> Answer<()> {
+        self.on_disk(kind, entry.disk_path(), kind == DiskOpKind::Create, |kernel| {
+            change(kernel);
+            Ok(())
+        })
+    }
+
+    /// Syncs a file or a directory. The sync covers the bytes that were written before it was called, and makes them
+    /// durable at its very end.
+    pub fn sync_file(&mut self, inode: &Arc<Inode>) -> Answer<()> {
+        let contents = inode.contents().filter(|contents| contents.is_own());
+        let mark = self.spend_sync_time(contents)?;
+        let synced = self.on_disk(DiskOpKind::Sync, inode.disk_path(), false, |kernel| {
+            contents.zip(mark).inspect(|(contents, mark)| contents.with_shadow(|shadow| shadow.finish_sync(*mark)));
+            kernel.disk.sync_names(inode);
+            Ok(())
+        });
+        if matches!(synced, Err(Errno(_))) {
+            contents.inspect(|contents| contents.with_shadow(|shadow| shadow.fail_sync()));
+            self.disk.fail_sync_of_names(inode);
+        }
+        synced
+    }
+
+    pub fn sync_disk(&mut self) -> Answer<()> {
+        self.spend_sync_time(None)?;
+        self.on_disk(DiskOpKind::Sync, Some("/".into()), false, |kernel| Ok(kernel.disk.sync()?))
+    }
+
+    /// Begins a sync, and waits until its time is over. Returns how far the sync covers these contents.
+    fn spend_sync_time(&mut self, contents: Option<&Contents>) -> Answer<Option<Mark>> {
+        let Syncing { mark, end } = match self.call().disk.sync {
+            Some(syncing) => syncing,
+            None => Syncing {
+                mark: contents.map(|contents| contents.with_shadow(|shadow| shadow.begin_sync())).transpose()?,
+                end: self.deadline_in(self.machine.storage().sync_time()),
+            },
+        };
+        self.call().disk.sync = Some(Syncing { mark, end });
+        if self.has_passed(Some(end)) { Ok(mark) } else { self.wait_for_disk(end) }
+    }
+}

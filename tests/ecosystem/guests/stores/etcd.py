@@ -1,0 +1,133 @@
+"""A client of etcd's JSON API that checks what any client may expect: etcd.py URL...
+
+It adds keys to a set and reads that set, and prints both as a history. Now and then it deletes a key, compacts the store
+or defragments a member. It also checks that the revision never falls, that a key keeps its revision, and that a watch
+never goes back. With FLOOD=N, N further threads write as fast as they can.
+"""
+
+import base64
+import http.client
+import itertools
+import json
+import os
+import random
+import ssl
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+URLS = sys.argv[1:]
+FAILURES = (OSError, http.client.HTTPException)
+
+
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def say(line: str) -> None:
+    sys.stdout.write(f"@detcd {line}\n")
+
+
+def connect(url: str, timeout: float) -> http.client.HTTPConnection:
+    if url.startswith("http:"):
+        return http.client.HTTPConnection(urlsplit(url).netloc, timeout=timeout)
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    unverified.check_hostname = False
+    unverified.verify_mode = ssl.CERT_NONE
+    return http.client.HTTPSConnection(urlsplit(url).netloc, timeout=timeout, context=unverified)
+
+
+class Client:
+    def __init__(self) -> None:
+        self.connections = [connect(url, 0.5) for url in URLS]
+        self.newest = 0
+        self.revisions: dict[str, int] = {}
+
+    def call(self, path: str, **fields: object) -> Any:
+        connection = random.choice(self.connections)
+        try:
+            connection.request("POST", f"/v3/{path}", json.dumps(fields))
+            response = connection.getresponse()
+            text = response.read()
+        except FAILURES:
+            connection.close()
+            raise
+        if response.status != 200:
+            raise OSError(text)
+        return json.loads(text)
+
+    def call_store(self, path: str, step: int, **fields: object) -> Any:
+        """Makes a call after which the revision must have grown by at least `step`."""
+        answer = self.call(path, **fields)
+        revision = int(answer["header"]["revision"])
+        if revision < self.newest + step:
+            say(f"fail the revision has fallen: {path} answers with {revision}, after an answer with {self.newest}")
+        self.newest = revision
+        return answer
+
+    def add(self, number: int) -> None:
+        say(json.dumps({"call": number, "op": "add", "value": number}))
+        self.call_store("kv/put", 1, key=encode(f"set/{number}"), value=encode("x" * random.randrange(2000)))
+        self.revisions[str(number)] = self.newest
+        say(json.dumps({"return": number, "outcome": "ok"}))
+
+    def read(self, number: int) -> None:
+        say(json.dumps({"call": number, "op": "read"}))
+        answer = self.call("kv/range", key=encode("set/"), range_end=encode("set0"), keys_only=True)
+        found = {base64.b64decode(pair["key"]).decode()[4:]: int(pair["mod_revision"]) for pair in answer.get("kvs", [])}
+        say(json.dumps({"return": number, "outcome": "ok", "value": list(found)}))
+        for key, revision in found.items():
+            if self.revisions.setdefault(key, revision) != revision:
+                say(f"fail a key has changed its revision: set/{key} has {revision} instead of {self.revisions[key]}")
+
+    def compact(self, _: int) -> None:
+        self.call_store("kv/put", 1, key=encode("scratch"))
+        self.call_store("kv/deleterange", 0, key=encode("scratch"))
+        self.call("kv/compaction", revision=self.newest, physical=True)
+
+    def defragment(self, _: int) -> None:
+        self.call("maintenance/defragment")
+
+
+def work() -> None:
+    client = Client()
+    steps: list[Callable[[int], None]] = [client.add, client.read, client.compact, client.defragment]
+    for number in itertools.count(1):
+        with suppress(*FAILURES):
+            random.choices(steps, [12, 4, 1, 1])[0](number)
+        time.sleep(random.uniform(0, 0.1))
+
+
+def flood() -> None:
+    client = Client()
+    while True:
+        try:
+            client.call("kv/put", key=encode("flood"))
+        except FAILURES:
+            time.sleep(0.1)
+
+
+def watch(url: str) -> None:
+    request = json.dumps({"create_request": {"key": encode("set/"), "range_end": encode("set0")}})
+    while True:
+        newest = 0
+        with suppress(*FAILURES), closing(connect(url, 10)) as connection:
+            connection.request("POST", "/v3/watch", request)
+            for line in connection.getresponse():
+                events = json.loads(line).get("result", {}).get("events", []) if line.endswith(b"\n") else []
+                for revision in [int(event["kv"]["mod_revision"]) for event in events]:
+                    if revision <= newest:
+                        say(f"fail a watch has gone back: {url} sends revision {revision} after {newest}")
+                    newest = revision
+        time.sleep(0.5)
+
+
+for url in URLS:
+    threading.Thread(target=watch, args=[url]).start()
+for _ in range(int(os.environ.get("FLOOD", "0"))):
+    threading.Thread(target=flood).start()
+work()
