@@ -6,6 +6,7 @@ import random
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 SERVERS = ["nats-1", "nats-2", "nats-3"]
@@ -45,16 +46,12 @@ def read(number: int) -> None:
     mark({"return": number, "outcome": "ok", "value": numbers})
 
 
-while True:
-    try:
-        request("$JS.API.STREAM.CREATE.orders", {"name": "orders", "subjects": ["orders.*"], "num_replicas": 3})
-        break
-    except OSError:
-        time.sleep(0.5)
-
 for number in itertools.count(1):
     try:
         (add if number % 5 else read)(number)
     except OSError as error:
         mark({"return": number, "outcome": "unknown", "error": str(error)})
+        # The stream may not exist. If it does, this changes nothing.
+        with suppress(OSError):
+            request("$JS.API.STREAM.CREATE.orders", {"name": "orders", "subjects": ["orders.*"], "num_replicas": 3})
     time.sleep(0.1)

@@ -15,8 +15,13 @@ const RUNS_FOR_COVERAGE: u64 = 100;
 pub fn terminal(totals: &Totals, runs: &Path) -> String {
     let mut out = format!("runs       {}: {}\n", totals.runs, totals.results());
     let mut line = |name: &str, text: String| out += &format!("{name:<11}{text}\n");
-    line("simulated", format!("{} with {} acknowledged calls", totals.simulated(), totals.acknowledged));
-    line("elections", totals.coverage.elections.to_string());
+    let has_members = totals.acknowledged + totals.coverage.elections > 0;
+    if has_members {
+        line("simulated", format!("{} with {} acknowledged calls", totals.simulated(), totals.acknowledged));
+        line("elections", totals.coverage.elections.to_string());
+    } else {
+        line("simulated", totals.simulated());
+    }
     for (name, text) in notes(totals) {
         line(name, text);
     }
@@ -34,7 +39,7 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
         }
     }
     let missed = totals.coverage.missed();
-    if !missed.is_empty() && totals.runs >= RUNS_FOR_COVERAGE {
+    if !missed.is_empty() && totals.runs >= RUNS_FOR_COVERAGE && has_members {
         line("missed", format!("no run reached these events and rare branches of a node: {}", missed.join(", ")));
     }
     out
@@ -42,7 +47,8 @@ pub fn terminal(totals: &Totals, runs: &Path) -> String {
 
 /// Returns what is to say about all runs of a scenario together, each with a label.
 fn notes(totals: &Totals) -> Vec<(&'static str, String)> {
-    let mut notes = Vec::new();
+    let losses = (totals.losses > 0).then(|| format!("data that was not synced, in {} power losses", totals.losses));
+    let mut notes = Vec::from_iter(losses.map(|losses| ("lost", losses)));
     for (name, scenario) in &totals.scenarios {
         let name = if totals.scenarios.len() > 1 { format!("{name}: ") } else { String::new() };
         notes.extend(scenario.searched.iter().map(|searched| ("search", format!("{name}{searched}"))));

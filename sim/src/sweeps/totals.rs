@@ -18,6 +18,8 @@ pub struct Totals {
     pub runs: u64,
     pub holds: u64,
     pub acknowledged: u64,
+    /// See [`Summary::losses`].
+    pub losses: u64,
     pub simulated_ms: u64,
     pub coverage: Coverage,
     /// The runs that do not hold. Violations come first.
@@ -70,6 +72,7 @@ impl Totals {
     pub fn add(&mut self, summary: Summary) -> Option<Summary> {
         self.runs += 1;
         self.acknowledged += summary.ops.acknowledged;
+        self.losses += summary.losses;
         self.simulated_ms += summary.simulated_ms;
         self.coverage.add(&summary.coverage);
         let scenario = self.scenarios.entry(summary.scenario.clone()).or_default();

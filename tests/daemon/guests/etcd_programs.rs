@@ -121,11 +121,12 @@ fn a_run_of_real_etcd_repeats_and_shows_its_bug_in_transactions() {
     let scenario = Scenario::new("");
     let real = |file: &str| scenario.sim(&["real", file, "--guests", "--binary", etcd.to_str().unwrap()]);
     real(file.to_str().unwrap()).expect(1, &["revisions", "a second run was the same"]);
-    let faults = ["kill", "partition", "stop", "pause"].into_iter().zip([3, 5, 7, 9]).map(|(kind, at)| {
-        format!("[[faults]]\nkind = '{kind}'\non = 'follower'\nat_ms = [{at}000]\nduration_ms = 900\n")
-    });
+    let faults =
+        ["power_loss", "partition", "stop", "pause", "io_error"].into_iter().zip([3, 5, 7, 9, 11]).map(|(kind, at)| {
+            format!("[[faults]]\nkind = '{kind}'\non = 'follower'\nat_ms = [{at}000]\nduration_ms = 900\n")
+        });
     let calm = "workload = { ops_per_second = 10, mix.txn = 0, watchers = 0 }\n";
-    let scenario = Scenario::new(&format!("{calm}{}", faults.collect::<String>()));
+    let scenario = Scenario::new(&format!("run_ms = 12_000\n{calm}{}", faults.collect::<String>()));
     scenario.sim(&["real", "in/scenario.toml", "--guests", "--binary", etcd.to_str().unwrap()]).expect(0, &[]);
 }
 

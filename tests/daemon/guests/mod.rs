@@ -13,6 +13,7 @@ mod network;
 mod processes;
 mod refusals;
 mod search;
+mod stores;
 
 use std::{fs, process::Command};
 

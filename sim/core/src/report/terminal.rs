@@ -72,7 +72,8 @@ fn write_programs(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -
         write_changes(out, plan, run)?;
     }
     if summary.losses > 0 {
-        writeln!(out, "lost      data that was not synced, in {} of the power losses", summary.losses)?;
+        let noun = if summary.losses == 1 { "power loss" } else { "power losses" };
+        writeln!(out, "lost      data that was not synced, in {} {noun}", summary.losses)?;
     }
     summary.skipped.iter().try_for_each(|skipped| writeln!(out, "skipped   the comparison leaves out {skipped}"))?;
     write_met(out, summary)

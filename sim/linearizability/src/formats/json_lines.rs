@@ -62,10 +62,13 @@ pub trait FromLine: Sized {
     fn reads(&self) -> bool;
 }
 
-/// Returns whether the lines add elements to sets.
+/// Returns whether the lines are about sets: one of them adds an element, or answers a `read` with a list.
 pub fn has_sets(text: Excerpt) -> bool {
-    let adds = |line: Excerpt| Fields::of(line).is_ok_and(|fields| fields.get("op").is_some_and(|op| op == "add"));
-    text.lines().filter(|line| line.text.contains("\"add\"")).any(adds)
+    let has = |word: &str, is_it: &dyn Fn(&Fields) -> bool| {
+        text.lines().any(|line| line.text.contains(word) && Fields::of(line).is_ok_and(|fields| is_it(&fields)))
+    };
+    let has_op = |name: &str| has(name, &|fields| fields.get("op").is_some_and(|op| op == name));
+    has_op("add") || (has_op("read") && has("[", &|fields| fields.get("value").is_some_and(Value::is_array)))
 }
 
 pub fn parse_json_lines<O: FromLine>(text: Excerpt) -> Result<History<O>, ParseError> {

@@ -116,6 +116,7 @@ mod tests {
         assert_eq!(judge(&["1 add 5", "1 ok", "2 read", "2 ok []"]), "every acknowledged element, including 5 [1, 3]");
         assert_eq!(judge(&["1 add 5", "2 read", "1 ok", "2 ok []"]), "linearizable");
         assert_eq!(judge(&["1 add 5", "1 ok"]), "undecided");
+        assert_eq!(judge(&["2 read", "2 ok []"]), "linearizable");
     }
 
     #[test]

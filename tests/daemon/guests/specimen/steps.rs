@@ -1,6 +1,7 @@
 //! The steps that the command-line arguments can ask for.
 mod etcd;
 mod network;
+mod store;
 
 use std::{
     env, fs,
@@ -27,6 +28,7 @@ pub fn take_all() -> io::Result<()> {
             "clock" => println!("wall {}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()),
             "count" => count("starts")?,
             "read" => drop(fs::read(rest)),
+            "store" => store::run(rest)?,
             "listen" => network::listen()?,
             "accept" => network::accept(rest)?,
             "echo" => network::echo(rest)?,

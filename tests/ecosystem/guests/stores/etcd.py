@@ -1,8 +1,11 @@
 """A client of etcd's JSON API that checks what any client may expect: etcd.py URL...
 
-It adds keys to a set and reads that set, and prints both as a history. Now and then it deletes a key, compacts the store
-or defragments a member. It also checks that the revision never falls, that a key keeps its revision, and that a watch
-never goes back. With FLOOD=N, N further threads write as fast as they can.
+It adds keys to a set and reads that set, and prints both as a history. Now and then it deletes a key and compacts the
+store, or defragments a member. It also checks that the revision never falls, that a key keeps its revision, and that a
+watch never goes back.
+
+MIX gives the weights of adding, reading, compacting and defragmenting, and PAUSE the longest time between two calls, in
+seconds. With FLOOD=N, other threads make N writes as fast as they can, beginning three seconds after the start.
 """
 
 import base64
@@ -21,6 +24,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 URLS = sys.argv[1:]
+MIX = [int(weight) for weight in os.environ.get("MIX", "12 4 1 1").split()]
+PAUSE = float(os.environ.get("PAUSE", "0.1"))
+FLOOD = iter(range(int(os.environ.get("FLOOD", "0"))))
+FLOOD_THREADS = 16
 FAILURES = (OSError, http.client.HTTPException)
 
 
@@ -42,8 +49,8 @@ def connect(url: str, timeout: float) -> http.client.HTTPConnection:
 
 
 class Client:
-    def __init__(self) -> None:
-        self.connections = [connect(url, 0.5) for url in URLS]
+    def __init__(self, urls: list[str]) -> None:
+        self.connections = [connect(url, 0.5) for url in urls]
         self.newest = 0
         self.revisions: dict[str, int] = {}
 
@@ -94,17 +101,19 @@ class Client:
 
 
 def work() -> None:
-    client = Client()
+    client = Client(URLS)
     steps: list[Callable[[int], None]] = [client.add, client.read, client.compact, client.defragment]
-    for number in itertools.count(1):
+    # Several clients share the set, so each counts from a place of its own.
+    for number in itertools.count(random.randrange(1000) * 1_000_000):
         with suppress(*FAILURES):
-            random.choices(steps, [12, 4, 1, 1])[0](number)
-        time.sleep(random.uniform(0, 0.1))
+            random.choices(steps, MIX)[0](number)
+        time.sleep(random.uniform(0, PAUSE))
 
 
 def flood() -> None:
-    client = Client()
-    while True:
+    time.sleep(3)
+    client = Client([random.choice(URLS)])
+    for _ in FLOOD:
         try:
             client.call("kv/put", key=encode("flood"))
         except FAILURES:
@@ -128,6 +137,6 @@ def watch(url: str) -> None:
 
 for url in URLS:
     threading.Thread(target=watch, args=[url]).start()
-for _ in range(int(os.environ.get("FLOOD", "0"))):
+for _ in range(FLOOD_THREADS if "FLOOD" in os.environ else 0):
     threading.Thread(target=flood).start()
 work()

@@ -75,7 +75,7 @@ impl Reader {
         let counts = |meaning: &Meaning| thread.is_some() || matches!(meaning, Meaning::Fail | Meaning::Note);
         if let Some(mark) = find_mark(line) {
             match parse_mark(mark) {
-                None if thread.is_some() && mark.trim_start().starts_with('{') => self.read_operation(instance, mark),
+                None if thread.is_some() && is_operation(line) => self.read_operation(instance, mark),
                 Some((Meaning::Enter(name), "")) if let Some(thread) = thread => {
                     self.feed(instance, &Meaning::EnterAs(name), &thread.to_string(), line)
                 }
@@ -248,6 +248,11 @@ fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
 fn first_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
     (word, rest.trim_start())
+}
+
+/// Whether this line has a mark that belongs to a history.
+pub fn is_operation(line: &str) -> bool {
+    find_mark(line).is_some_and(|mark| mark.trim_start().starts_with('{'))
 }
 
 /// Whether this line on standard error begins the report of a panic: in Rust, Go, or a thread of Python or Java. Some

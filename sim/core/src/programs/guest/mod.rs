@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 pub use self::processes::GuestProcess;
 use super::{
     calls::Calls,
-    checks::output::{Line, Reader, is_panic},
+    checks::output::{Line, Reader, is_operation, is_panic},
     disk::GuestDisk,
     host::{Host, Hosts},
     leaders::Leaders,
@@ -274,7 +274,10 @@ impl Guest {
             return reader.read(read);
         }
         tracing::info!(target: "programs", "{name} {line}");
-        log.record(name, ProgramEvent::Printed { line: line.into() });
+        // The reader records a line of a history as an operation.
+        if !is_operation(line) {
+            log.record(name, ProgramEvent::Printed { line: line.into() });
+        }
         reader.read(read);
         let mut state = self.0.state.lock();
         let Some(running) = &mut state.running else { return };
@@ -288,7 +291,10 @@ impl Guest {
                 guest.0.state.lock().running.iter().for_each(|running| guest.report_panic(running));
             }));
         }
-        if !line.trim().is_empty() && (!running.has_panicked || running.lines.len() < LINES_SHOWN) {
+        if !line.trim().is_empty()
+            && !is_operation(line)
+            && (!running.has_panicked || running.lines.len() < LINES_SHOWN)
+        {
             running.lines.push(line.to_owned());
             running.lines.drain(..running.lines.len().saturating_sub(LINES_SHOWN));
         }

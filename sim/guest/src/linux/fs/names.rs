@@ -1,5 +1,5 @@
 //! Changes directory entries, and keeps each change in the journal until it is durable.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use detcd_disk::{Rng, Scope};
 
@@ -103,14 +103,28 @@ impl Disk {
         self.journal.lock().mark_clean(inode.number);
     }
 
-    /// Undoes a random choice of the pending changes, and returns those.
+    /// Undoes a random choice of the pending changes. For each name that has another file afterwards, returns the first
+    /// change that was lost.
     pub(super) fn lose_names(&self, rng: &mut impl Rng) -> Vec<Loss> {
-        let mut changes = self.journal.lock().lose_power(rng);
-        changes.retain(|(_, survives)| !survives);
-        let losses = changes.iter().map(|(change, _)| change.describe()).collect();
-        for entry in changes.iter().rev().flat_map(|(change, _)| change.entries()) {
+        let mut lost = self.journal.lock().lose_power(rng);
+        lost.retain(|(_, survives)| !survives);
+        let mut seen = BTreeSet::new();
+        let mut losses = Vec::new();
+        for (change, _) in &lost {
+            let first_losses = change.entries().filter(|entry| seen.insert((entry.directory.number, &entry.name)));
+            if first_losses.filter(|entry| self.has_changed(entry)).count() > 0 {
+                losses.push(change.describe());
+            }
+        }
+        for entry in lost.iter().rev().flat_map(|(change, _)| change.entries()) {
             entry.directory.set_entry(&entry.name, entry.inode.clone());
         }
         losses
+    }
+
+    /// Whether the entry's name now leads to something else than `entry.inode`.
+    fn has_changed(&self, entry: &Entry) -> bool {
+        let now = self.find(&entry.directory, &entry.name).ok().flatten();
+        now.map(|inode| inode.number) != entry.inode.as_ref().map(|inode| inode.number)
     }
 }

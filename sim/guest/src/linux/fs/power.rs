@@ -12,12 +12,13 @@ impl Disk {
     /// # Errors
     /// Fails if the host has no memory for the restored files.
     pub fn lose_power(&self, rng: &mut impl Rng) -> io::Result<Vec<Loss>> {
-        let mut losses = self.lose_names(rng);
+        let names = self.lose_names(rng);
         self.clear_memory();
+        let mut losses = Vec::new();
         for (path, inode) in self.own_files() {
             losses.extend(contents(&inode).with_shadow(|shadow| shadow.lose_power(path, rng))?);
         }
-        Ok(losses)
+        Ok([losses, names].concat())
     }
 
     /// Syncs everything, and then flips one bit in each of `sectors` random sectors. Only the files with a matching

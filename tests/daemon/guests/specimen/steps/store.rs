@@ -1,0 +1,88 @@
+//! Small stores of a set of numbers, each in a correct form and with a known mistake. They print a history.
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{FileExt, OpenOptionsExt},
+    },
+    ptr, slice, thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+const FILE: &str = "numbers";
+/// A record fills several sectors, so that a power loss can tear it.
+const RECORD_BYTES: usize = 2048;
+const RECORDS_MAX: usize = 256;
+
+/// Takes `DESIGN [MISTAKE]`, reads the set, and then adds a number every tenth of a second.
+pub fn run(arguments: &str) -> io::Result<()> {
+    let (design, mistake) = arguments.split_once(' ').unwrap_or((arguments, ""));
+    let flags = if design == "dsync" { libc::O_DSYNC } else { 0 };
+    let file = File::options().create(true).truncate(false).read(true).write(true).custom_flags(flags).open(FILE)?;
+    File::open(".")?.sync_all()?;
+    println!(r#"@detcd {{"call":0,"op":"read"}}"#);
+    let mut numbers = recover(mistake == "trusts-appends")?;
+    println!(r#"@detcd {{"return":0,"outcome":"ok","value":{numbers:?}}}"#);
+    loop {
+        let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+        let offset = numbers.len() * RECORD_BYTES;
+        numbers.push(number);
+        println!(r#"@detcd {{"call":1,"op":"add","value":{number}}}"#);
+        match design {
+            "replace" => replace(&numbers, mistake)?,
+            "map" => write_mapped(&file, offset, &record(number), mistake != "no-sync")?,
+            _ => {
+                file.write_all_at(&record(number), offset as u64)?;
+                match (design, mistake) {
+                    ("dsync", _) | (_, "no-sync") => {}
+                    (_, "retries-sync") => while file.sync_data().is_err() {},
+                    _ => file.sync_data()?,
+                }
+            }
+        }
+        println!(r#"@detcd {{"return":1,"outcome":"ok"}}"#);
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn record(number: u64) -> Vec<u8> {
+    number.to_le_bytes().repeat(RECORD_BYTES / size_of::<u64>())
+}
+
+/// Reads the records up to the first one that is not whole, and writes those again. That makes them durable even if an
+/// fsync of an earlier process has failed.
+fn recover(trusts_appends: bool) -> io::Result<Vec<u64>> {
+    let bytes = fs::read(FILE)?;
+    let number_of = |bytes: &[u8]| u64::from_le_bytes(bytes[..size_of::<u64>()].try_into().unwrap());
+    let is_whole = |bytes: &&[u8]| trusts_appends || (number_of(bytes) > 0 && *bytes == record(number_of(bytes)));
+    let numbers: Vec<_> = bytes.chunks(RECORD_BYTES).take_while(is_whole).map(number_of).collect();
+    let file = File::options().write(true).open(FILE)?;
+    file.write_all_at(&bytes[..bytes.len().min(numbers.len() * RECORD_BYTES)], 0)?;
+    file.sync_all().and(Ok(numbers))
+}
+
+fn replace(numbers: &[u64], mistake: &str) -> io::Result<()> {
+    let mut file = File::create("new")?;
+    file.write_all(&numbers.iter().flat_map(|number| record(*number)).collect::<Vec<_>>())?;
+    if mistake != "no-sync" {
+        file.sync_all()?;
+    }
+    fs::rename("new", FILE)?;
+    if mistake == "no-sync-of-directory" { Ok(()) } else { File::open(".")?.sync_all() }
+}
+
+fn write_mapped(file: &File, offset: usize, bytes: &[u8], syncs: bool) -> io::Result<()> {
+    let len = RECORDS_MAX * RECORD_BYTES;
+    if file.metadata()?.len() == 0 {
+        file.set_len(len as u64).and_then(|()| file.sync_all())?;
+    }
+    // SAFETY: the mapping has this length, and nothing else in this process refers to it.
+    unsafe {
+        let start = libc::mmap(ptr::null_mut(), len, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0);
+        slice::from_raw_parts_mut(start.cast::<u8>(), len)[offset..][..bytes.len()].copy_from_slice(bytes);
+        assert!(!syncs || libc::msync(start, len, libc::MS_SYNC) == 0);
+        libc::munmap(start, len);
+    }
+    Ok(())
+}

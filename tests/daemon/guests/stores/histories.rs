@@ -1,0 +1,54 @@
+//! The run checks the history that programs print.
+use super::{super::fault, Report, program, without_members};
+
+/// Runs two programs that print these marks, the second one after the first.
+fn run(first: &[&str], second: &[&str], more: &str) -> Report {
+    let printing = |name, marks: &[&str]| {
+        let steps: Vec<_> = marks.iter().map(|mark| format!("print @detcd {mark}")).chain(["idle".into()]).collect();
+        program(name, &steps.iter().map(String::as_str).collect::<Vec<_>>())
+    };
+    without_members(&format!("{}{}start_ms = 3_000\n{more}", printing("a", first), printing("b", second))).run()
+}
+
+const PUT: &str = r#"{"call":1,"op":"put","key":"k","value":"new"}"#;
+const GET: &str = r#"{"call":1,"op":"get","key":"k"}"#;
+const OK: &str = r#"{"return":1,"outcome":"ok"}"#;
+const NEW: &str = r#"{"return":1,"outcome":"ok","value":"new"}"#;
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn keys_are_checked_across_programs_that_number_their_calls_alike() {
+    run(&[PUT, OK], &[GET, NEW], "").expect(0, &["history: holds (1 checks)"]);
+    run(&[PUT], &[GET, OK], "").expect(0, &[]);
+    let story = ["VIOLATED: history", "b #2 calls get k", r#"expected  "new""#, r#"a #1 calls put k "new""#];
+    run(&[PUT, OK], &[GET, OK], "").expect(1, &story);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn jepsens_records_are_checked_as_a_register() {
+    let record = |kind, function, value| format!(r#"{{"process":0,"type":"{kind}","f":"{function}","value":{value}}}"#);
+    let write = [record("invoke", "write", "3"), record("ok", "write", "3")];
+    let read =
+        |value| run(&[&write[0], &write[1]], &[&record("invoke", "read", "null"), &record("ok", "read", value)], "");
+    read("3").expect(0, &[]);
+    read("null").expect(1, &["b #2 calls read", "expected  3"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_history_that_cannot_show_a_loss_is_undecided() {
+    run(&[PUT, OK], &[], "").expect(2, &["no read or compare-and-set has succeeded"]);
+    let fault = fault("kind = 'pause'\non = 'a'");
+    run(&[PUT, OK], &[GET, NEW], &fault).expect(2, &["no read has succeeded after pause/1 began"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_wrong_line_is_reported_and_blames_no_store() {
+    run(&["{call:1}"], &[], "").expect(2, &["a prints @detcd {call:1}; expected a JSON object such as"]);
+    run(&[OK], &[], "").expect(2, &["expected an earlier line with which this process has begun the call 1"]);
+    run(&[PUT, GET], &[], "").expect(2, &["expected an end of the open call 1"]);
+    run(&[&GET.replace("get", "fetch")], &[], "").expect(2, &["a has printed", "expected the op get, put"]);
+    run(&[&format!("{PUT}\n@detcd {OK}")], &[], "").expect(2, &["flush each line"]);
+}

@@ -1,0 +1,98 @@
+//! A power loss takes a part of what a guest has not synced, and a search finds the places where that matters.
+use super::{
+    super::{CHECK, fault},
+    scripts, store, sweep,
+};
+
+const LOSES_ALL: &str = "kind = 'power_loss'\non = 'a'\ntorn = false";
+const LOST_ELEMENT: &str = "expected every acknowledged element";
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_search_finds_each_known_mistake_and_the_fixed_forms_hold() {
+    for (mistaken, symptom) in [
+        ("replace no-sync", LOST_ELEMENT),
+        ("replace no-sync-of-directory", LOST_ELEMENT),
+        ("log no-sync", LOST_ELEMENT),
+        ("log trusts-appends", "expected only elements that were added"),
+        ("map no-sync", LOST_ELEMENT),
+    ] {
+        sweep(&store(mistaken, "[search]"), "1..30").expect(1, &[symptom]);
+    }
+    for design in ["replace", "log", "map", "dsync"] {
+        sweep(&store(design, "[search]"), "1..30").expect(0, &["data that was not synced, in"]);
+    }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_report_says_what_was_lost_and_which_sync_was_missing() {
+    let first = "echo old >log; echo old >gone; echo old >config; sync; \
+                 echo newer >>log; rm gone; echo new >next; sync next; mv next config; mkdir folder";
+    let report = scripts(first, "cat log gone config; ls", &format!("{CHECK}{}", fault(LOSES_ALL))).run();
+    assert_eq!(
+        report.expect(0, &["in 1 power loss"]).lines("a"),
+        ["old", "old", "old", "config", "gone", "log", "started"]
+    );
+    scripts(first, "exit 1", &fault(LOSES_ALL)).run().expect(
+        1,
+        &[
+            "a loses 10 bytes of log, the first at offset 0 (its length is 4 instead of 10), because the file was not synced",
+            "a loses the removal of gone, because the directory /machine was not synced",
+            "a loses the rename of next to config, because",
+            "a loses the creation of folder, because",
+        ],
+    );
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn each_way_to_lose_or_keep_a_file_has_its_outcome() {
+    #[track_caller]
+    fn check(settings: &str, first: &str, kind: &str, expected: &[&str]) {
+        let script = format!(
+            "if [ -e started ]; then cat $(find . /dev/shm -name '*.txt'); echo .; \
+                              else : >started; sync; {first}; fi </dev/null; exec sleep 999"
+        );
+        let fields = format!("{settings}\n{}files = ['given.dat']\n{CHECK}{}", super::shell("a", &script), fault(kind));
+        let scenario = super::without_members(&fields);
+        scenario.write("given.dat", "given\n");
+        assert_eq!(scenario.run().expect(0, &[]).lines("a"), [expected, &["."]].concat(), "{first}");
+    }
+    check("", "echo new >a.txt", "kind = 'kill'\non = 'a'", &["new"]);
+    check("", "echo new >a.txt; sync a.txt", LOSES_ALL, &[]);
+    check("", "echo new >a.txt; sync a.txt .", LOSES_ALL, &["new"]);
+    check("disk.fsync_saves_name = true", "echo new >a.txt; sync a.txt", LOSES_ALL, &["new"]);
+    // The directories above a synced one need no sync of their own.
+    check("", "mkdir -p x/y; echo new >x/y/a.txt; sync x/y/a.txt x/y", LOSES_ALL, &["new"]);
+    check("", "mv given.dat a.txt; sync; echo new >a.txt", LOSES_ALL, &["given"]);
+    check("", "echo new >/dev/shm/a.txt; sync", LOSES_ALL, &[]);
+    check("", "echo new >a.txt; sync; fallocate --punch-hole --length 3 a.txt", LOSES_ALL, &["new"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_power_loss_strikes_right_before_or_after_the_operation_that_it_names() {
+    #[track_caller]
+    fn check(when: &str, expected: &[&str]) {
+        let first = "mkdir d; : >d/1.log; sync; for n in 1 2 3; do echo $n >>d/1.log; sync d/1.log; done; rm d/1.log";
+        let fault = format!("[[faults]]\n{LOSES_ALL}\nwhen = '{when}'\nduration_ms = 100\n");
+        let report = scripts(first, "cat d/1.log", &format!("{CHECK}{fault}")).run();
+        assert_eq!(report.expect(0, &[]).lines("a"), expected, "{when}");
+    }
+    check("before fsync 2 of d/*.log", &["1"]);
+    check("after fsync 2 of d/", &["1", "2"]);
+    check("after write_file 3 of /machine/d/1.log", &["1", "2"]);
+    check("after remove_file", &["1", "2", "3"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_run_with_power_losses_repeats_also_from_its_repro_file() {
+    let faults = "[[faults]]\nkind = 'power_loss'\non = 'a'\nwhen = 'before fsync 3'\ntimes = 9\nduration_ms = 100\n";
+    store("log", faults).expect_repeats();
+    let scenario = store("replace no-sync", faults);
+    scenario.sim(&["run", "in/scenario.toml", "--runs", "."]).expect(1, &["a second run was the same"]);
+    scenario.sim(&["run", "in-scenario-1/repro.toml", "--no-save"]).expect(1, &[LOST_ELEMENT]);
+    scenario.sim(&["check-history", "in-scenario-1/history.jsonl"]).expect(1, &[LOST_ELEMENT]);
+}
