@@ -167,10 +167,18 @@ const COMPATIBILITY: &[Task] = &[
     Task {
         name: "known-bugs",
         script: "tests/ecosystem/guests/known_bugs.py",
-        summary: "Lets the simulator search for known bugs in Kubernetes, operators and client libraries",
+        summary: "Lets the simulator search for known bugs in etcd, Kubernetes, operators and client libraries",
         takes: "about 10 min, the first time 25",
         programs: &["python3", "go", "micromamba"],
         also_needs: &["patch for --fixed"],
+    },
+    Task {
+        name: "stores",
+        script: "tests/ecosystem/guests/power_losses.py",
+        summary: "Cuts the power of SQLite, PostgreSQL, NATS, Valkey and the detcd daemon in the simulation",
+        takes: "about 25 min",
+        programs: &["python3", "go", "micromamba"],
+        also_needs: &[],
     },
     Task {
         name: "guest-suites",

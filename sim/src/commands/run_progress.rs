@@ -15,6 +15,8 @@ use super::common::progress_bar;
 const MEASURED: Duration = Duration::from_secs(3);
 /// The start of Kubernetes costs most of a run's time, so the speed until this simulated time says little.
 const KUBERNETES_START: Duration = Duration::from_secs(30);
+/// The same holds for the start of other programs.
+const PROGRAMS_START: Duration = Duration::from_secs(3);
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
 /// A warning is printed if the estimated remaining time reaches this threshold.
 const LONG: Duration = Duration::from_secs(45);
@@ -40,7 +42,9 @@ impl RunProgress<'_> {
     /// Shows the progress. `now` is the simulated time.
     pub fn show(&self, now: Duration) {
         let elapsed = self.started.elapsed();
-        let is_starting = self.plan.scenario.programs.kubernetes.is_some() && now < KUBERNETES_START;
+        let programs = &self.plan.scenario.programs;
+        let is_starting =
+            !programs.is_empty() && now < if programs.kubernetes.is_some() { KUBERNETES_START } else { PROGRAMS_START };
         let left = time_left(elapsed, now, self.total).filter(|_| !is_starting);
         let mut text = format!("{:.1} s of {:.1} s simulated", now.as_secs_f64(), self.total.as_secs_f64());
         text.extend(left.map(|left| format!(", about {} left", rounded(left))));

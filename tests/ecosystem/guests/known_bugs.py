@@ -45,17 +45,19 @@ def simulate(surveys: str, *arguments: str | Path) -> subprocess.CompletedProces
 
 def prepare(bug: dict[str, Any], package: str) -> Path:
     """Installs what the bug's scenario needs, and returns a copy of the scenario that uses this package."""
-    text = (KNOWN / bug["scenario"]).read_text().replace(f"guests/{bug['package']}/", f"guests/{package}/")
+    text = (KNOWN / bug["scenario"]).read_text()
+    for named in [bug["package"], bug.get("fixed")]:
+        text = text.replace(f"guests/{named}/", f"guests/{package}/")
     for needed in re.findall(r"target/ecosystem-guests/([\w-]+)", text):
         install.ensure(needed)
-    scenario = OUT / "known" / f"{package}.toml"
+    scenario = OUT / "known" / f"{package}-{bug['scenario']}"
     scenario.parent.mkdir(exist_ok=True)
     scenario.write_text(f"folder = {json.dumps(str(KNOWN))}\n{text}")
     return scenario
 
 
 def find(names: list[str], is_quick: bool, surveys: str) -> bool:
-    """Searches for bugs that share a scenario. Returns whether all were found."""
+    """Searches for bugs that share a scenario and a package. Returns whether all were found."""
     scenario = prepare(BUGS[names[0]], BUGS[names[0]]["package"])
     missing = list(names)
     begin = cpu_seconds()
@@ -64,7 +66,7 @@ def find(names: list[str], is_quick: bool, surveys: str) -> bool:
         if not done.stdout:
             sys.exit(f"{scenario} with seed {seed} has ended without a report:\n{done.stderr}")
         summary = json.loads(done.stdout)
-        if "search" not in summary:
+        if "search" not in summary and "[search]" in scenario.read_text():
             sys.exit(f"{scenario} cannot be searched: {summary['why']}")
         spent = cpu_seconds() - begin
         why = "\n".join(summary["why"]) if summary["result"] == "violated" else ""
@@ -81,8 +83,9 @@ def find(names: list[str], is_quick: bool, surveys: str) -> bool:
 def holds_when_fixed(bug: dict[str, Any], surveys: str) -> bool:
     scenario = prepare(bug, bug["fixed"])
     begin = cpu_seconds()
-    faults = len(simulate(surveys, "run", scenario, "--dry-run").stdout.splitlines()[:-1])
-    results = OUT / "known" / bug["fixed"]
+    listed = simulate(surveys, "run", scenario, "--dry-run").stdout.splitlines()[:-1]
+    faults = len(listed) if "[search]" in scenario.read_text() else 0
+    results = scenario.with_suffix("")
     done = simulate(surveys, "sweep", scenario, f"--seeds=1..{faults + MIXTURES}", "--jobs=2", f"--results={results}")
     print(f"{bug['scenario']} with {bug['fixed']}, {cpu_seconds() - begin:.0f} CPU seconds:\n{done.stdout}", flush=True)
     return done.returncode == 0
@@ -97,14 +100,14 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in BUGS]:
         parser.error(f"there is no bug {unknown[0]}; choose from {', '.join(BUGS)}")
-    by_scenario: dict[str, list[str]] = {}
+    by_scenario: dict[tuple[str, str], list[str]] = {}
     for name in options.names or BUGS:
-        by_scenario.setdefault(BUGS[name]["scenario"], []).append(name)
+        by_scenario.setdefault((BUGS[name]["scenario"], BUGS[name]["package"]), []).append(name)
     install.simulator()
     with tempfile.TemporaryDirectory() as surveys:
         if options.fixed:
-            bugs = [BUGS[names[0]] for names in by_scenario.values()]
-            results = [holds_when_fixed(bug, surveys) for bug in bugs if "fixed" in bug]
+            bugs = {scenario: BUGS[names[0]] for (scenario, _), names in by_scenario.items()}
+            results = [holds_when_fixed(bug, surveys) for bug in bugs.values() if "fixed" in bug]
         else:
             print("| Bug | Scenario | Seed | CPU time |\n|---|---|---:|---:|", flush=True)
             results = [find(names, options.quick, surveys) for names in by_scenario.values()]

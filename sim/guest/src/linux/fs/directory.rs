@@ -38,7 +38,7 @@ pub fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
 
 /// Converts an absolute path to the form of [`DiskOp::path`](crate::DiskOp::path). Returns `None` if the path does not
 /// lead to the disk.
-fn disk_path(path: &[u8]) -> Option<String> {
+pub(super) fn disk_path(path: &[u8]) -> Option<String> {
     let path = Path::new(OsStr::from_bytes(path));
     let relative = path.strip_prefix(HOME).ok().filter(|rest| !rest.as_os_str().is_empty());
     let is_on_disk = !IN_MEMORY.iter().any(|root| path.starts_with(root));

@@ -3,7 +3,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use detcd_disk::{Rng, Scope};
 
-use super::{Disk, directory::Entry, inode::Inode};
+use super::{
+    Disk,
+    directory::{Entry, disk_path},
+    inode::Inode,
+};
 use crate::Loss;
 
 /// The most pending changes. A file system also commits its journal by itself when that is full. The limit is needed
@@ -26,7 +30,11 @@ impl NameChange {
     fn describe(&self) -> Loss {
         let path = |entry: &Option<Entry>| entry.as_ref().and_then(Entry::disk_path);
         let directory = &self.entries().last().expect("a change has an entry").directory;
-        Loss::Name { from: path(&self.from), to: path(&self.to), directory: directory.disk_path().unwrap_or_default() }
+        Loss::Name {
+            from: path(&self.from),
+            to: path(&self.to),
+            directory: disk_path(&directory.path()).unwrap_or_default(),
+        }
     }
 }
 
