@@ -8,6 +8,8 @@
 //! A change can become durable, or survive a power loss, only together with the earlier changes that it depends on:
 //! - Each change depends on the earlier changes of the same names.
 //! - The removal of a directory depends on the changes that have emptied that directory.
+//! - A rename into another directory depends on the creation of that directory and of those above it, or else the file
+//!   could lose both names.
 //! - The move of a directory depends on the earlier moves of directories, or else it could end up inside itself.
 use std::{collections::BTreeSet, mem};
 
@@ -27,6 +29,9 @@ pub struct Journal<C> {
 #[derive(Clone, Default)]
 pub struct Scope {
     pub names: Vec<Name>,
+    pub created_directory: Option<DirId>,
+    /// For a rename into another directory, that directory and those above it.
+    pub destination: Vec<DirId>,
     /// The directory that the change removes or replaces.
     pub removed_directory: Option<DirId>,
     /// Whether the change gives a directory another parent.
@@ -46,6 +51,7 @@ struct Pending<C> {
 enum Subject<'a> {
     Name(&'a Name),
     NamesIn(DirId),
+    Existence(DirId),
     Parents,
 }
 
@@ -59,11 +65,13 @@ impl Scope {
     }
 
     fn alters(&self) -> impl Iterator<Item = Subject<'_>> {
-        self.own_subjects().chain(self.names.iter().map(|(dir, _)| Subject::NamesIn(*dir)))
+        let directories = self.names.iter().map(|(dir, _)| Subject::NamesIn(*dir));
+        self.own_subjects().chain(directories).chain(self.created_directory.map(Subject::Existence))
     }
 
     fn needs(&self) -> impl Iterator<Item = Subject<'_>> {
-        self.own_subjects().chain(self.removed_directory.map(Subject::NamesIn))
+        let destination = self.destination.iter().copied().map(Subject::Existence);
+        self.own_subjects().chain(destination).chain(self.removed_directory.map(Subject::NamesIn))
     }
 }
 
@@ -164,6 +172,14 @@ mod tests {
         let scopes = [scope(&[(2, "x"), (3, "x")]), Scope { removed_directory: Some(2), ..scope(&[(1, "old")]) }];
         assert_eq!(outcomes(&scopes), ["", "a", "ab"]);
         assert_eq!(journal(&scopes).sync(1), ['a', 'b']);
+    }
+
+    #[test]
+    fn a_file_moves_only_into_a_directory_that_exists() {
+        let creation = Scope { created_directory: Some(2), ..scope(&[(1, "new")]) };
+        let scopes = [creation, Scope { destination: vec![2, 1], ..scope(&[(3, "x"), (2, "x")]) }];
+        assert_eq!(outcomes(&scopes), ["", "a", "ab"]);
+        assert_eq!(journal(&scopes).sync(3), ['a', 'b']);
     }
 
     #[test]

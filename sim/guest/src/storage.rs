@@ -3,8 +3,8 @@ use std::{fmt, time::Duration};
 
 /// Lets the simulator see, delay and fail the operations on a disk.
 pub trait Storage {
-    /// Called once for each operation, just before it takes effect. Returns whether the machine must stand still for a
-    /// moment, because a fault strikes here.
+    /// Called once for each operation except a read, just before it takes effect. Returns whether the machine must
+    /// stand still for a moment, because a fault strikes here.
     fn announce(&self, op: &DiskOp<'_>) -> bool;
 
     /// Decides whether an operation takes effect. After a wait, the simulator is asked again.

@@ -101,6 +101,9 @@ impl RunOptions {
     /// Builds the plan of the run. If the file is wrong, prints the errors and returns the exit code.
     pub fn plan(&self) -> Result<Plan, u8> {
         let scenario = load_scenario(&self.scenario)?;
+        if scenario.cluster.nodes == 0 && self.inject_bug.is_some_and(|choice| choice.0.is_some()) {
+            return Err(usage_error("--inject-bug changes the members, and this scenario has none"));
+        }
         let seed = self.seed.unwrap_or(scenario.seed());
         let plan = search::plan(scenario, seed);
         let bug = self.inject_bug.map_or(plan.bug, |choice| choice.0);

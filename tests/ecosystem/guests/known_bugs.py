@@ -88,7 +88,11 @@ def holds_when_fixed(bug: dict[str, Any], surveys: str) -> bool:
     results = scenario.with_suffix("")
     done = simulate(surveys, "sweep", scenario, f"--seeds=1..{faults + MIXTURES}", "--jobs=2", f"--results={results}")
     print(f"{bug['scenario']} with {bug['fixed']}, {cpu_seconds() - begin:.0f} CPU seconds:\n{done.stdout}", flush=True)
-    return done.returncode == 0
+    # The version with this fix may still have other known bugs.
+    others = [other["failure"] for other in BUGS.values() if other["package"] == bug["fixed"]]
+    troubles = re.findall(r"^(?:VIOLATED|UNDECIDED) .*", done.stdout, re.MULTILINE)
+    are_known = all(any(failure in trouble for failure in others) for trouble in troubles)
+    return done.returncode == 0 or (done.returncode == 1 and are_known)
 
 
 def main() -> None:
@@ -106,8 +110,8 @@ def main() -> None:
     install.simulator()
     with tempfile.TemporaryDirectory() as surveys:
         if options.fixed:
-            bugs = {scenario: BUGS[names[0]] for (scenario, _), names in by_scenario.items()}
-            results = [holds_when_fixed(bug, surveys) for bug in bugs.values() if "fixed" in bug]
+            bugs = {BUGS[name]["scenario"]: BUGS[name] for name in options.names or BUGS if "fixed" in BUGS[name]}
+            results = [holds_when_fixed(bug, surveys) for bug in bugs.values()]
         else:
             print("| Bug | Scenario | Seed | CPU time |\n|---|---|---:|---:|", flush=True)
             results = [find(names, options.quick, surveys) for names in by_scenario.values()]

@@ -44,7 +44,14 @@ pub fn brief(summary: &Summary, plan: &Plan, run: &Run) -> String {
 fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
     writeln!(out, "claim     {}", plan.scenario.claim)?;
     if summary.result != RunResult::Violated {
-        let faults = summary.faults.iter().map(|it| format!("{} of {} {}", it.effective, it.planned, it.kind));
+        let mut kinds: Vec<(&str, u64, u64)> = Vec::new();
+        for FaultStats { kind, effective, planned, .. } in &summary.faults {
+            match kinds.iter_mut().find(|(other, ..)| other == kind) {
+                Some(sums) => *sums = (kind, sums.1 + effective, sums.2 + planned),
+                None => kinds.push((kind, *effective, *planned)),
+            }
+        }
+        let faults = kinds.iter().map(|(kind, effective, planned)| format!("{effective} of {planned} {kind}"));
         match faults.collect::<Vec<_>>().join(", ") {
             faults if faults.is_empty() => writeln!(out, "faults    none")?,
             faults => writeln!(out, "faults    {faults} took effect")?,

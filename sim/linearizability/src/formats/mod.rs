@@ -92,11 +92,15 @@ fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Fo
     }
 }
 
-/// A counter also has the function `:add`, but its reads return a number.
+/// A counter also has the function `:add`, but its reads return a number. If nothing was added, the reads of a set still
+/// return a collection.
 fn is_of_sets(events: &[Event]) -> bool {
-    let reads_number =
-        |event: &Event| event.function == "read" && event.value.is_some_and(|it| edn::integer(it.text).is_some());
-    events.iter().any(|event| event.function == "add") && !events.iter().any(reads_number)
+    let mut values_read = events.iter().filter(|event| event.function == "read").filter_map(|event| event.value);
+    let is_empty = |value: Excerpt| ["[]", "#{}", "()"].contains(&value.text);
+    match events.iter().any(|event| event.function == "add") {
+        true => values_read.all(|value| edn::integer(value.text).is_none()),
+        false => events.iter().all(|event| event.function == "read") && values_read.any(is_empty),
+    }
 }
 
 fn check_keys(

@@ -65,7 +65,7 @@ pub fn history(events: &[Event]) -> Result<History<SetOp>, ParseError> {
     let operation = |event: &Event| {
         let value = |what| event.value.filter(|value| value.text != "nil").ok_or_else(|| event.excerpt.expected(what));
         let action = match event.function {
-            "add" => SetAction::Add { element: edn::canonical(value("an element to add")?)? },
+            "add" => SetAction::Add { element: element_of_form(value("an element to add")?)? },
             "read" if event.phase == Phase::Ok => SetAction::Read { elements: Some(elements(value(ELEMENTS)?)?) },
             "read" if event.value.and_then(edn::pair).is_none() => SetAction::Read { elements: None },
             _ => return Err(event.excerpt.expected("the function :add or :read of one set, without a key")),
@@ -76,11 +76,16 @@ pub fn history(events: &[Event]) -> Result<History<SetOp>, ParseError> {
     history_of(events, operation, SetOp::without_answer)
 }
 
+fn element_of_form(form: Excerpt) -> Result<String, ParseError> {
+    let text = edn::canonical(form)?;
+    Ok(text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&text).to_owned())
+}
+
 /// Reads a vector, a list or a set.
 fn elements<C: FromIterator<String>>(form: Excerpt) -> Result<C, ParseError> {
     let text = form.text.strip_prefix("#{").and_then(|rest| rest.strip_suffix('}'));
     let forms = text.map(|text| edn::Forms::new(Excerpt { text, ..form })).or_else(|| edn::elements(form));
-    forms.ok_or_else(|| form.expected(ELEMENTS))?.map(|element| edn::canonical(element?)).collect()
+    forms.ok_or_else(|| form.expected(ELEMENTS))?.map(|element| element_of_form(element?)).collect()
 }
 
 #[cfg(test)]
@@ -140,7 +145,8 @@ mod tests {
     fn jepsens_sets_are_read() {
         let history = |read| format!("0 :invoke :add 5\n0 :ok :add 5\n1 :invoke :read nil\n1 :ok :read {read}");
         assert_eq!(verdict(&history("#{5}")), "linearizable");
-        assert_eq!(verdict(&history("[5]")), "linearizable");
+        assert_eq!(verdict(&history(r#"["5"]"#)), "linearizable");
+        assert_eq!(verdict("1 :invoke :read nil\n1 :ok :read []"), "linearizable");
         assert_eq!(verdict(&history("#{}")), "every acknowledged element, including 5 [1, 3]");
     }
 }

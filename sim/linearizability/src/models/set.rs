@@ -1,5 +1,4 @@
-//! Sets that only grow, like Jepsen's `set-full`: no acknowledged element may vanish. A history has one set, or one
-//! for each key.
+//! Sets that only grow, from which no acknowledged element may vanish. A history has one set, or one for each key.
 //!
 //! A read must have each element whose add was acknowledged before the read was called. It must have no element unless
 //! an add of that element was called before the read returned, and has not failed. An add without an answer may show
@@ -31,7 +30,7 @@ pub enum SetAction {
 /// A read that no set would answer in this way. The numbers are indexes into the list of operations.
 pub struct WrongRead {
     pub read: usize,
-    /// The add whose element is missing.
+    /// The earliest add whose element is missing.
     pub add: Option<usize>,
     pub expected: String,
 }
@@ -82,7 +81,7 @@ pub fn first_wrong_read(operations: &[Operation<SetOp>]) -> Option<WrongRead> {
             .filter_map(|(element, adds)| Some((adds.iter().copied().find(is_acknowledged)?, *element)))
             .collect();
         missing.sort();
-        if let Some((add, _)) = missing.last() {
+        if let Some((add, _)) = missing.first() {
             return Some(WrongRead { read, add: Some(*add), expected: describe_missing(&missing) });
         }
         let is_called = |add: &usize| operations[*add].called_at <= returned_at;

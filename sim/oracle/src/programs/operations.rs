@@ -44,16 +44,15 @@ pub fn check_printed_history(history: &[Stamped]) -> Option<Verdict> {
             return Some(Verdict::Undecided { why });
         }
     };
+    let last_checked = last_checked.checked_sub(1).map_or(0, |index| lines[index as usize].stamped.sequence);
     Some(match verdict {
         linearizability::Verdict::Violation(found) => {
             let calls: Vec<_> = contradiction.iter().map(|line| lines[*line as usize - 1].number).collect();
             Verdict::Violated(violation(&lines, &calls, found.stuck[0].expected.join(" or ")))
         }
+        _ if let Some(why) = unobserved_fault(history, last_checked) => Verdict::Undecided { why },
         linearizability::Verdict::Undecided { why } => Verdict::Undecided { why },
-        linearizability::Verdict::Linearizable => match unobserved_fault(history, &lines[last_checked as usize - 1]) {
-            Some(why) => Verdict::Undecided { why },
-            None => Verdict::Holds { checked: counts.observed as u64, undecided: 0 },
-        },
+        linearizability::Verdict::Linearizable => Verdict::Holds { checked: counts.observed as u64, undecided: 0 },
     })
 }
 
@@ -75,13 +74,14 @@ fn violation(lines: &[Line], calls: &[u64], expected: String) -> Violation {
         .between(events.collect())
 }
 
-/// Explains why the history proves nothing, if the last call with a checked answer came before the last fault.
-fn unobserved_fault(history: &[Stamped], last_checked: &Line) -> Option<String> {
+/// Explains why the history proves nothing, if the last fault came after the event `last_checked`, with which the last
+/// call with a checked answer began.
+fn unobserved_fault(history: &[Stamped], last_checked: u64) -> Option<String> {
     let (begin, fault) = history.iter().rev().find_map(|stamped| match &stamped.event {
         Event::Fault { fault, on: true, is_harmless: false } => Some((stamped.sequence, fault)),
         _ => None,
     })?;
-    (last_checked.stamped.sequence < begin).then(|| {
+    (last_checked < begin).then(|| {
         format!(
             "no read has succeeded after {} began, so a loss would not show. Let a client read until the run ends. If \
              the store needs more time to come back, raise recovery_phase_ms",

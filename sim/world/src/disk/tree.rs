@@ -171,7 +171,9 @@ impl Tree {
             (Entry::Dir(_), Some(Entry::Dir(dir))) if self.dirs[&dir].live.is_empty() => {}
             (Entry::Dir(_), Some(Entry::Dir(_))) => return Err(io::ErrorKind::DirectoryNotEmpty.into()),
         }
-        self.change(Some(source), Some((target, entry)));
+        let above = to.ancestors().skip(1).filter(|_| source.0 != target.0);
+        let destination = above.filter_map(|path| self.dir(path).ok()).collect();
+        self.change_into(Some(source), Some((target, entry)), destination);
         Ok(match entry {
             Entry::File(file) => Some(file),
             Entry::Dir(_) => None,
@@ -262,7 +264,16 @@ impl Tree {
     }
 
     fn change(&mut self, unlink: Option<EntryKey>, link: Option<(EntryKey, Entry)>) {
+        self.change_into(unlink, link, Vec::new());
+    }
+
+    /// See [`Scope::destination`].
+    fn change_into(&mut self, unlink: Option<EntryKey>, link: Option<(EntryKey, Entry)>, destination: Vec<DirId>) {
         let change = Change { unlink, link };
+        let linked_directory = match change.link {
+            Some((_, Entry::Dir(dir))) => Some(dir),
+            _ => None,
+        };
         let directory_at = |(dir, name): &EntryKey| match self.dirs[dir].live.get(name) {
             Some(Entry::Dir(inner)) => Some(*inner),
             _ => None,
@@ -270,10 +281,9 @@ impl Tree {
         let scope = Scope {
             names: change.keys_touched().map(|(dir, name)| (*dir, name.as_bytes().into())).collect(),
             removed_directory: change.keys_touched().last().and_then(directory_at),
-            moves_directory: match (&change.unlink, &change.link) {
-                (Some((from, _)), Some(((to, _), Entry::Dir(_)))) => from != to,
-                _ => false,
-            },
+            created_directory: linked_directory.filter(|_| change.unlink.is_none()),
+            moves_directory: linked_directory.is_some() && !destination.is_empty(),
+            destination,
         };
         apply(&mut self.dirs, change.clone(), |dir| &mut dir.live);
         self.journal.push(change, scope);

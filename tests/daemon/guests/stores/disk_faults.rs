@@ -82,3 +82,20 @@ fn the_files_of_members_and_of_programs_are_not_confused() {
         .run()
         .expect(64, &["name those of a member in `files`"]);
 }
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_failed_fsync_is_reported_once_to_each_open_file() {
+    let script = r#"use IO::Handle; open A, ">>d/file"; open B, ">>d/file"; print((map { $_->sync ? 1 : 0 } *A{IO}, *B{IO}, *B{IO}), "\n")"#;
+    let command = format!("/usr/bin/perl -e '{script}'");
+    assert_eq!(lines_under("kind = 'fsync_error'", &command), ["001", "status 0"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_file_keeps_its_reserved_space_and_its_path() {
+    let fault = fault("kind = 'disk_full'\non = 'a'\npath = 'f'");
+    let first = ": >f; ln f g; rm g; fallocate --keep-size --length 8192 f; sleep 3; \
+                 for n in 1 2 3; do head -c 4096 /dev/zero 2>/dev/null >>f && echo $n; done";
+    assert_eq!(scripts(first, ":", &format!("{CHECK}{fault}")).run().expect(0, &[]).lines("a"), ["1", "2"]);
+}

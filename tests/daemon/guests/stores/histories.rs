@@ -1,5 +1,5 @@
 //! The run checks the history that programs print.
-use super::{super::fault, Report, program, without_members};
+use super::{super::fault, Report, program, shell, without_members};
 
 /// Runs two programs that print these marks, the second one after the first.
 fn run(first: &[&str], second: &[&str], more: &str) -> Report {
@@ -50,5 +50,6 @@ fn a_wrong_line_is_reported_and_blames_no_store() {
     run(&[OK], &[], "").expect(2, &["expected an earlier line with which this process has begun the call 1"]);
     run(&[PUT, GET], &[], "").expect(2, &["expected an end of the open call 1"]);
     run(&[&GET.replace("get", "fetch")], &[], "").expect(2, &["a has printed", "expected the op get, put"]);
-    run(&[&format!("{PUT}\n@detcd {OK}")], &[], "").expect(2, &["flush each line"]);
+    let buffered = shell("a", &format!("printf '@detcd %s\\n' '{PUT}' '{OK}' >lines; cat lines; sleep 999"));
+    without_members(&buffered).run().expect(2, &["flush each line"]);
 }

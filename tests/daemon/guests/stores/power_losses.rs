@@ -67,7 +67,8 @@ fn each_way_to_lose_or_keep_a_file_has_its_outcome() {
     check("", "mkdir -p x/y; echo new >x/y/a.txt; sync x/y/a.txt x/y", LOSES_ALL, &["new"]);
     check("", "mv given.dat a.txt; sync; echo new >a.txt", LOSES_ALL, &["given"]);
     check("", "echo new >/dev/shm/a.txt; sync", LOSES_ALL, &[]);
-    check("", "echo new >a.txt; sync; fallocate --punch-hole --length 3 a.txt", LOSES_ALL, &["new"]);
+    check("", "echo new >a.txt; sync; fallocate --punch-hole --length 1 a.txt", LOSES_ALL, &["\0ew"]);
+    check("", "echo new >a.txt; mkdir x; sync; mkdir y; mv a.txt x; mv x y; sync y", LOSES_ALL, &["new"]);
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn a_power_loss_strikes_right_before_or_after_the_operation_that_it_names() {
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_run_with_power_losses_repeats_also_from_its_repro_file() {
-    let faults = "[[faults]]\nkind = 'power_loss'\non = 'a'\nwhen = 'before fsync 3'\ntimes = 9\nduration_ms = 100\n";
+    let faults = "[[faults]]\nkind = 'power_loss'\non = 'a'\nwhen = 'before fsync 6'\ntimes = 9\nduration_ms = 100\n";
     store("log", faults).expect_repeats();
     let scenario = store("replace no-sync", faults);
     scenario.sim(&["run", "in/scenario.toml", "--runs", "."]).expect(1, &["a second run was the same"]);

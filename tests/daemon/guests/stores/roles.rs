@@ -55,3 +55,12 @@ fn what_needs_members_is_refused_without_them() {
     let when = "[[faults]]\nkind = 'kill'\non = 'a'\nwhen = 'serving'\nduration_ms = 1\n";
     refused(&format!("{idle}{when}"), "expected before|after OPERATION");
 }
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_operations_of_a_follower_do_not_count_for_the_leader() {
+    let script = "echo up; : >f; [ $DETCD_NAME = db-1 ] && echo I lead; while sleep 0.$((4 / ${DETCD_NAME#db-})); do sync f; done";
+    let fault = "[[faults]]\nkind = 'kill'\non = 'leader'\nwhen = 'before fsync 3'\nduration_ms = 100\n";
+    let report = without_members(&format!("{}count = 2\nleader = 'I lead'\n{CHECK}{fault}", shell("db", script))).run();
+    assert_eq!(report.expect(0, &[]).lines("db-1"), ["up", "I lead", "up", "I lead"]);
+}

@@ -28,6 +28,7 @@ MIX = [int(weight) for weight in os.environ.get("MIX", "12 4 1 1").split()]
 PAUSE = float(os.environ.get("PAUSE", "0.1"))
 FLOOD = iter(range(int(os.environ.get("FLOOD", "0"))))
 FLOOD_THREADS = 16
+START_SECONDS_MAX = 14
 FAILURES = (OSError, http.client.HTTPException)
 
 
@@ -51,6 +52,7 @@ def connect(url: str, timeout: float) -> http.client.HTTPConnection:
 class Client:
     def __init__(self, urls: list[str]) -> None:
         self.connections = [connect(url, 0.5) for url in urls]
+        self.has_answer = False
         self.newest = 0
         self.revisions: dict[str, int] = {}
 
@@ -65,6 +67,7 @@ class Client:
             raise
         if response.status != 200:
             raise OSError(text)
+        self.has_answer = True
         return json.loads(text)
 
     def call_store(self, path: str, step: int, **fields: object) -> Any:
@@ -103,10 +106,13 @@ class Client:
 def work() -> None:
     client = Client(URLS)
     steps: list[Callable[[int], None]] = [client.add, client.read, client.compact, client.defragment]
+    deadline = time.monotonic() + START_SECONDS_MAX
     # Several clients share the set, so each counts from a place of its own.
     for number in itertools.count(random.randrange(1000) * 1_000_000):
         with suppress(*FAILURES):
             random.choices(steps, MIX)[0](number)
+        if not client.has_answer and time.monotonic() > deadline:
+            say(f"fail the store has answered no call in {START_SECONDS_MAX} seconds")
         time.sleep(random.uniform(0, PAUSE))
 
 

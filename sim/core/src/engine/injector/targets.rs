@@ -20,6 +20,13 @@ pub(super) struct Chosen {
     pub calls_of: Option<String>,
 }
 
+fn has_role(guest: &Guest, role: Role) -> bool {
+    match role {
+        Role::Any | Role::All => true,
+        Role::Leader | Role::Follower => guest.leads() == Some(role == Role::Leader),
+    }
+}
+
 impl Injector {
     /// Waits for the cue, and returns the targets that the fault has at that moment.
     pub(super) async fn wait_for_cue(&self, planned: &PlannedFault, cue: &Cue) -> Option<Chosen> {
@@ -33,16 +40,28 @@ impl Injector {
                 let machine = self.context.interceptor.wait_for(trigger.clone()).await.ok()?;
                 self.choose_after(planned, &trigger.program, &machine)
             }
-            Cue::File { trigger, by } => self.choose_after(planned, by, self.wait_for_file(trigger, by).await?.name()),
+            Cue::File { trigger, by } => {
+                self.choose_after(planned, by, self.wait_for_file(planned, trigger, by).await?.name())
+            }
         })
     }
 
-    /// Returns the first machine of the program that reaches the trigger.
-    async fn wait_for_file(&self, trigger: &FileTrigger, program: &str) -> Option<&Guest> {
-        let machines: Vec<_> = self.context.guests.iter().filter(|guest| guest.is_called(program)).collect();
-        machines.first()?;
-        let (reached, index, _) = select_all(machines.iter().map(|guest| guest.disk().wait_for(trigger.clone()))).await;
-        reached.ok().and(Some(machines[index]))
+    /// Returns the first machine of the program `by` that reaches the trigger. If the fault is meant for a role of that
+    /// program, a machine without the role begins to count again.
+    async fn wait_for_file(&self, planned: &PlannedFault, trigger: &FileTrigger, by: &str) -> Option<&Guest> {
+        let target = planned.program.as_deref().map(Role::split).filter(|(program, _)| *program == by);
+        let role = target.map_or(Role::Any, |(_, role)| role);
+        let reaches = async |guest| {
+            loop {
+                Guest::disk(guest).wait_for(trigger.clone()).await.ok()?;
+                if has_role(guest, role) {
+                    return Some(guest);
+                }
+            }
+        };
+        let machines = self.context.guests.iter().filter(|guest| guest.is_called(by));
+        let waits: Vec<_> = machines.map(|guest| Box::pin(reaches(guest))).collect();
+        if waits.is_empty() { None } else { select_all(waits).await.0 }
     }
 
     /// Chooses the targets of a fault whose cue this machine of this program has reached.
@@ -69,12 +88,8 @@ impl Injector {
         if planned.properties().targets == Targets::Program {
             return Chosen { calls_of: Some(program.to_owned()), ..Chosen::default() };
         }
-        let has_role = |guest: &Guest| match role {
-            Role::Any | Role::All => true,
-            Role::Leader | Role::Follower => guest.leads() == Some(role == Role::Leader),
-        };
         let mut guests = self.context.guests.clone();
-        guests.retain(|guest| guest.is_called(program) && guest.works() && has_role(guest));
+        guests.retain(|guest| guest.is_called(program) && guest.works() && has_role(guest, role));
         let has_process = |guest: &Guest| planned.fault.process().is_some_and(|it| !guest.processes(it).is_empty());
         if guests.iter().any(has_process) {
             guests.retain(has_process);

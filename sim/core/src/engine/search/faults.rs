@@ -72,8 +72,11 @@ pub fn list(scenario: &Scenario, places: &Places) -> Vec<Attack> {
 /// server that is behind.
 pub fn mixture(scenario: &Scenario, places: &Places, list: &[Attack], seed: Seed) -> Attack {
     if scenario.cluster.nodes == 0 {
-        let Attack(series) = stores::series(scenario, places, seed);
-        return Attack(series.into_iter().filter(|entry| is_allowed(scenario, &Attack(vec![entry.clone()]))).collect());
+        let Attack(mut series) = stores::series(scenario, places, seed);
+        series.retain(|entry| is_allowed(scenario, &Attack(vec![entry.clone()])));
+        if !series.is_empty() {
+            return Attack(series);
+        }
     }
     let mut draws = seed.draws();
     let stale: Vec<_> = attackers(scenario, places).flat_map(|attacker| attacker.stale_servers()).collect();

@@ -59,10 +59,11 @@ pub(super) fn series(scenario: &Scenario, places: &Places, seed: Seed) -> Attack
     let stores = stores(scenario, places);
     let mut draws = seed.draws();
     let mut entries = Vec::new();
-    for interval in (0..scenario.run_ms / INTERVAL_MS).filter(|_| !stores.is_empty()) {
+    let begin_ms = stores.iter().map(Store::started_ms).min().unwrap_or(scenario.run_ms);
+    for from_ms in (begin_ms..scenario.run_ms).step_by(INTERVAL_MS as usize) {
         let store = &stores[draws.below(stores.len() as u64) as usize];
-        let at_ms = interval * INTERVAL_MS + draws.below(INTERVAL_MS / 2);
-        entries.extend((at_ms >= store.started_ms()).then(|| store.random_fault(at_ms, &mut draws)));
+        let at_ms = from_ms + draws.below((INTERVAL_MS / 2).min(scenario.run_ms - from_ms));
+        entries.push(store.random_fault(at_ms, &mut draws));
     }
     Attack(entries)
 }

@@ -330,8 +330,10 @@ impl Guest {
         }
         let is_listed = matches!(exit, Exit::Code(code) if options.exit_codes.contains(&(code as u64)));
         let restart = || self.start_at(SimTime::current().now() + Duration::from_millis(options.restart_ms));
+        // A program that gives up exits or aborts. Any other signal is a crash.
+        let has_given_up = matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGABRT)) && self.disk().excuses_exit();
         match options.on_exit {
-            on_exit if (on_exit == OnExit::Fail || !is_listed) && self.disk().excuses_exit() => restart(),
+            on_exit if (on_exit == OnExit::Fail || !is_listed) && has_given_up => restart(),
             OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
             _ if !is_listed => self.fail(
                 format!("{name} ends with {exit}, but exit_codes allows only {:?}", options.exit_codes),

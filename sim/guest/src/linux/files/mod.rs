@@ -19,7 +19,7 @@ use std::{
     any::Any,
     cell::{Cell, OnceCell},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 pub use self::{
@@ -74,6 +74,8 @@ pub struct File {
     /// The access mode and the status flags.
     pub flags: Cell<Flags>,
     pub offset: Cell<u64>,
+    /// The number of the inode's failed syncs that have been reported through this file, or came before it was opened.
+    pub failed_syncs: Cell<u64>,
     /// The locks on the inode, once this file has taken one.
     pub locks: OnceCell<Rc<Locks>>,
 }
@@ -82,7 +84,8 @@ impl File {
     pub fn new(object: Rc<dyn Object>, inode: Arc<Inode>, path: Vec<u8>, flags: Flags) -> Rc<File> {
         let creation = libc::O_CLOEXEC | libc::O_CREAT | libc::O_EXCL | libc::O_NOCTTY | libc::O_TRUNC;
         let flags = Cell::new(Flags(flags.0 & !creation));
-        Rc::new(File { object, inode, path, flags, offset: Cell::new(0), locks: OnceCell::new() })
+        let failed_syncs = Cell::new(inode.failed_syncs.load(Relaxed));
+        Rc::new(File { object, inode, path, flags, offset: Cell::new(0), failed_syncs, locks: OnceCell::new() })
     }
 
     /// Returns the object, if it has this type.

@@ -14,7 +14,7 @@ use super::{
     Disk,
     contents::Contents,
     inode::{Credentials, Device, Directory, EXECUTE, Inode, Kind, Source, Status, WRITE},
-    layout::IN_MEMORY,
+    layout::is_in_memory,
 };
 use crate::{
     HOME,
@@ -41,8 +41,7 @@ pub fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
 pub(super) fn disk_path(path: &[u8]) -> Option<String> {
     let path = Path::new(OsStr::from_bytes(path));
     let relative = path.strip_prefix(HOME).ok().filter(|rest| !rest.as_os_str().is_empty());
-    let is_on_disk = !IN_MEMORY.iter().any(|root| path.starts_with(root));
-    is_on_disk.then(|| relative.unwrap_or(path).to_string_lossy().into_owned())
+    (!is_in_memory(path)).then(|| relative.unwrap_or(path).to_string_lossy().into_owned())
 }
 
 impl Entry {
@@ -81,12 +80,13 @@ impl Entry {
 impl Inode {
     /// Returns this file and each directory above it.
     pub fn ancestors(self: &Arc<Self>) -> impl Iterator<Item = Arc<Inode>> + use<> {
-        iter::successors(Some(self.clone()), |inode| inode.place.lock().0.upgrade())
+        iter::successors(Some(self.clone()), |inode| inode.places.lock().first()?.0.upgrade())
     }
 
     /// Returns the absolute path that this file has, or had last.
     pub fn path(self: &Arc<Self>) -> Vec<u8> {
-        let names: Vec<_> = self.ancestors().map(|inode| inode.place.lock().1.clone()).collect();
+        let name = |inode: Arc<Inode>| inode.places.lock().first().map(|(_, name)| name.clone()).unwrap_or_default();
+        let names: Vec<_> = self.ancestors().map(name).collect();
         names.iter().rev().fold(Vec::new(), |path, name| join(&path, name))
     }
 
@@ -111,14 +111,25 @@ impl Inode {
             _ => directory.entries.insert(name.to_vec(), inode),
         };
         if let Some(Some(before)) = before {
-            before.status.lock().links -= 1;
+            before.detach(self, name);
         }
     }
 
     /// Increments the link count, and records the file's new place.
     pub(super) fn attach(&self, parent: &Arc<Inode>, name: &[u8]) {
+        let mut places = self.places.lock();
+        places.truncate(self.status().links as usize);
+        places.push((Arc::downgrade(parent), name.to_vec()));
         self.status.lock().links += 1;
-        *self.place.lock() = (Arc::downgrade(parent), name.to_vec());
+    }
+
+    fn detach(&self, parent: &Arc<Inode>, name: &[u8]) {
+        self.status.lock().links -= 1;
+        let mut places = self.places.lock();
+        let place = places.iter().position(|(other, own)| other.as_ptr() == Arc::as_ptr(parent) && own == name);
+        if let Some(place) = place.filter(|_| places.len() > 1) {
+            places.remove(place);
+        }
     }
 }
 

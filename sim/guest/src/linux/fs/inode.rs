@@ -2,7 +2,7 @@
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicU64},
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -29,8 +29,9 @@ pub struct Inode {
     pub status: Mutex<Status>,
     /// The extended attributes (see `xattr(7)`).
     pub attributes: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
-    /// The directory and the name that the file was last given. It keeps them after it is removed.
-    pub(super) place: Mutex<(Weak<Inode>, Vec<u8>)>,
+    pub failed_syncs: AtomicU64,
+    /// Each directory and name that the file has, oldest first. A removed file keeps its last ones.
+    pub(super) places: Mutex<Vec<(Weak<Inode>, Vec<u8>)>>,
 }
 
 pub enum Kind {
@@ -157,7 +158,8 @@ impl Inode {
             kind,
             status: Mutex::new(status),
             attributes: Mutex::default(),
-            place: Mutex::default(),
+            failed_syncs: 0.into(),
+            places: Mutex::default(),
         })
     }
 

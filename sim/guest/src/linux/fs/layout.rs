@@ -25,7 +25,7 @@ const NOBODY_ID: u32 = 65_534;
 /// The directories that begin empty, and that all users may write.
 const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
 /// The directories whose files are in memory and not on the disk, as with `tmpfs(5)`.
-pub(super) const IN_MEMORY: [&str; 2] = ["/dev/shm", "/run"];
+const IN_MEMORY: [&str; 2] = ["/dev/shm", "/run"];
 const DEVICES: [(&str, Device); 8] = [
     ("/dev/null", Device::Null),
     ("/dev/zero", Device::Zero),
@@ -42,6 +42,10 @@ const LINKS: [(&str, &str); 4] = [
     ("/dev/stdout", "/proc/self/fd/1"),
     ("/dev/stderr", "/proc/self/fd/2"),
 ];
+
+pub(super) fn is_in_memory(path: &Path) -> bool {
+    IN_MEMORY.iter().any(|root| path.starts_with(root))
+}
 
 fn directory(source: Source) -> Kind {
     Kind::Directory(Directory { source, ..Directory::default() }.into())
@@ -63,6 +67,7 @@ impl Disk {
             exposed: Arc::default(),
             inodes: Arc::new((ROOT_INODE + 1).into()),
             used_bytes: Arc::default(),
+            texts_in_memory: installation.texts.clone().into_iter().filter(|(path, _)| is_in_memory(path)).collect(),
             journal: Arc::default(),
             fsync_saves_name: installation.fsync_saves_name,
         };
@@ -110,10 +115,10 @@ impl Disk {
             ),
             ("/etc/group", system_accounts("/etc/group") + &format!("guest:x:{GUEST_ID}:\n")),
         ];
-        files.into_iter().try_for_each(|(path, text)| self.write_text(path.as_ref(), &text))
+        Ok(files.into_iter().try_for_each(|(path, text)| self.write_text(path.as_ref(), &text))?)
     }
 
-    fn write_text(&self, path: &Path, text: &str) -> Answer<()> {
+    fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
         let contents = Contents::empty(self, path.as_os_str().as_bytes())?;
         contents.write(0, text.as_bytes())?;
         contents.sync()?;
@@ -144,8 +149,8 @@ impl Disk {
     }
 
     /// Removes the files that the guest has created in memory, because the machine has lost power.
-    pub(super) fn clear_memory(&self) {
-        for path in TEMPORARY.into_iter().filter(|path| IN_MEMORY.iter().any(|root| path.starts_with(root))) {
+    pub(super) fn clear_memory(&self) -> io::Result<()> {
+        for path in TEMPORARY.into_iter().filter(|path| is_in_memory(path.as_ref())) {
             let directory = self.directory_at(path.as_ref());
             for name in Disk::candidates(&directory).unwrap_or_default() {
                 let inner = Path::new(path).join(OsStr::from_bytes(&name));
@@ -155,6 +160,7 @@ impl Disk {
                 }
             }
         }
+        self.texts_in_memory.iter().try_for_each(|(path, text)| self.write_text(path, text))
     }
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {

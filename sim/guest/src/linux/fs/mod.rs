@@ -51,6 +51,8 @@ pub struct Disk {
     exposed: Arc<Mutex<BTreeSet<PathBuf>>>,
     inodes: Arc<AtomicU64>,
     used_bytes: Arc<AtomicU64>,
+    /// The installed texts that lie in memory. They are written again after a power loss.
+    texts_in_memory: Arc<[(PathBuf, String)]>,
     journal: Arc<Mutex<Journal<NameChange>>>,
     /// See [`Installation::fsync_saves_name`](crate::Installation::fsync_saves_name).
     fsync_saves_name: bool,

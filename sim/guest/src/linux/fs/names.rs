@@ -52,7 +52,8 @@ impl Disk {
     /// Gives a file a name that is still free.
     pub(in crate::linux) fn link(&self, entry: &Entry, inode: &Arc<Inode>, wall_ns: u64) {
         entry.set(Some(inode.clone()), wall_ns);
-        self.record(NameChange { from: None, to: Some(entry.clone()), file: inode.number }, Scope::default());
+        let scope = Scope { created_directory: inode.is_directory().then_some(inode.number), ..Scope::default() };
+        self.record(NameChange { from: None, to: Some(entry.clone()), file: inode.number }, scope);
     }
 
     pub(in crate::linux) fn unlink(&self, entry: &Entry, inode: &Inode, wall_ns: u64) {
@@ -68,9 +69,12 @@ impl Disk {
         old.set(new.inode.clone().filter(|_| exchanges), wall_ns);
         let other_directory = new.inode.as_ref().filter(|inode| inode.is_directory()).map(|inode| inode.number);
         let has_directory = moved.is_directory() || other_directory.is_some();
+        let changes_directory = old.directory.number != new.directory.number;
+        let destinations = new.directory.ancestors().chain(old.directory.ancestors().filter(|_| exchanges));
         let scope = Scope {
+            destination: destinations.filter(|_| changes_directory).map(|inode| inode.number).collect(),
             removed_directory: other_directory.filter(|_| !exchanges),
-            moves_directory: has_directory && old.directory.number != new.directory.number,
+            moves_directory: has_directory && changes_directory,
             ..Scope::default()
         };
         self.record(NameChange { from: Some(old.clone()), to: Some(new.clone()), file: moved.number }, scope);

@@ -13,7 +13,7 @@ impl Disk {
     /// Fails if the host has no memory for the restored files.
     pub fn lose_power(&self, rng: &mut impl Rng) -> io::Result<Vec<Loss>> {
         let names = self.lose_names(rng);
-        self.clear_memory();
+        self.clear_memory()?;
         let mut losses = Vec::new();
         for (path, inode) in self.own_files() {
             losses.extend(contents(&inode).with_shadow(|shadow| shadow.lose_power(path, rng))?);

@@ -15,7 +15,8 @@ use detcd_disk::{BLOCK, Content, Extents, Mark, Rng, SECTOR, units};
 use crate::Loss;
 
 /// A file is synced when this many bytes were written without a sync, because the model keeps each pending write in
-/// memory. Linux also writes dirty pages back by itself when there are too many.
+/// memory. Linux also writes dirty pages back by itself when there are too many. A short write counts as a whole block,
+/// which also bounds the number of pending writes.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The number of bytes that are compared at a time.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -23,6 +24,8 @@ const WINDOW_BYTES: u64 = 1 << 20;
 pub struct Shadow {
     pub real: Arc<fs::File>,
     model: Content,
+    /// The blocks that are reserved with `fallocate(2)`. They may lie beyond the end.
+    reserved: Extents,
     pending_bytes: usize,
     /// Whether a process may have written through a mapping.
     pub is_mapped: bool,
@@ -33,8 +36,14 @@ impl Shadow {
     /// Takes over a real file, whose bytes all count as durable.
     pub fn new(real: fs::File, len: u64) -> io::Result<Shadow> {
         let model = Content::default();
-        let mut shadow =
-            Shadow { real: Arc::new(real), model, pending_bytes: 0, is_mapped: false, has_failed_sync: false };
+        let mut shadow = Shadow {
+            real: Arc::new(real),
+            model,
+            reserved: Extents::default(),
+            pending_bytes: 0,
+            is_mapped: false,
+            has_failed_sync: false,
+        };
         shadow.model.set_len(len);
         for window in windows(0..len) {
             shadow.model.write(window.start, shadow.read_real(&window)?);
@@ -49,21 +58,27 @@ impl Shadow {
 
     /// Whether a write to this range needs blocks that the file does not have.
     pub fn needs_space(&self, range: Range<u64>) -> bool {
-        self.model.allocated().missing(units(&range, BLOCK)) > 0
+        let blocks = units(&range, BLOCK);
+        let is_missing = |block| !self.model.allocated().contains(block) && !self.reserved.contains(block);
+        self.model.allocated().missing(blocks.clone()) > 0 && blocks.into_iter().any(is_missing)
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.capture(offset..offset + bytes.len() as u64)?;
         self.real.write_all_at(bytes, offset)?;
         self.model.write(offset, bytes.to_vec());
-        self.pending_bytes += bytes.len();
+        self.pending_bytes += bytes.len().max(BLOCK as usize);
         if self.pending_bytes > PENDING_BYTES_MAX { self.sync() } else { Ok(()) }
     }
 
-    /// Sets the length, and reserves space for the bytes in `reserved` that lie within it.
+    /// Sets the length, and reserves space for the bytes in `reserved`.
     pub fn resize(&mut self, len: u64, reserved: Range<u64>) -> io::Result<()> {
         self.real.set_len(len)?;
-        self.model.resize(len, units(&(reserved.start.min(len)..reserved.end.min(len)), BLOCK));
+        if len < self.len() {
+            self.reserved.remove(len.div_ceil(BLOCK)..u64::MAX);
+        }
+        self.reserved.insert(units(&reserved, BLOCK));
+        self.model.set_len(len);
         Ok(())
     }
 

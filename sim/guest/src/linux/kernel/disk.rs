@@ -1,5 +1,10 @@
 //! Performs the operations on the disk, which the simulator may see, delay and fail. See [`Storage`](crate::Storage).
-use std::{ops::Range, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    rc::Rc,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use detcd_disk::Mark;
 
@@ -7,8 +12,9 @@ use super::{Kernel, thread::OnSignal};
 use crate::{
     Admission, DiskOp, DiskOpKind,
     linux::{
-        abi::{Answer, Errno, Refused},
+        abi::{Answer, Errno, Halt, Refused, ensure},
         clock::{ClockKind, Deadline, STEP_NS},
+        files::File,
         fs::{Contents, Entry, Inode},
     },
 };
@@ -44,7 +50,8 @@ impl Kernel {
             return perform(self);
         };
         let op = DiskOp { kind, path: &path, needs_space };
-        if self.call().disk.announced.replace(kind) != Some(kind) && self.machine.storage().announce(&op) {
+        let is_new = kind != DiskOpKind::Read && self.call().disk.announced.replace(kind) != Some(kind);
+        if is_new && self.machine.storage().announce(&op) {
             self.spend(STEP_NS);
             return self.wait_for_disk(self.deadline_in(Duration::ZERO));
         }
@@ -110,6 +117,14 @@ impl Kernel {
         })
     }
 
+    /// Syncs an open file. As on Linux, this fails once if any sync of the inode has failed while the file was open.
+    pub fn sync_open_file(&mut self, file: &File) -> Answer<()> {
+        let synced = self.sync_file(&file.inode);
+        let failed_syncs = file.inode.failed_syncs.load(Relaxed);
+        let is_news = synced != Err(Halt::Wait) && file.failed_syncs.replace(failed_syncs) != failed_syncs;
+        synced.and(ensure(!is_news, libc::EIO))
+    }
+
     /// Syncs a file or a directory. The sync covers the bytes that were written before it was called, and makes them
     /// durable at its very end.
     pub fn sync_file(&mut self, inode: &Arc<Inode>) -> Answer<()> {
@@ -123,6 +138,7 @@ impl Kernel {
         if matches!(synced, Err(Errno(_))) {
             contents.inspect(|contents| contents.with_shadow(|shadow| shadow.fail_sync()));
             self.disk.fail_sync_of_names(inode);
+            inode.failed_syncs.fetch_add(1, Relaxed);
         }
         synced
     }

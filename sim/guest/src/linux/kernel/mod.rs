@@ -102,7 +102,7 @@ pub struct Kernel {
     locks: BTreeMap<u64, Weak<Locks>>,
     /// Maps the host path of each memory-mapped file to the path that the guest sees.
     mapped_paths: BTreeMap<String, String>,
-    /// The files that were mapped for writing, by the inode number of their real file.
+    /// The files that have had a shared mapping that could be writable, by the inode number of their real file.
     pub mapped_files: BTreeMap<u64, std::sync::Weak<Inode>>,
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,

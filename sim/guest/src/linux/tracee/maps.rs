@@ -35,6 +35,10 @@ impl Mapping {
         Some(Mapping { range: hex(start)?..hex(end)?, permissions, offset, inode, name })
     }
 
+    pub fn is_writable(&self) -> bool {
+        self.permissions.contains('w')
+    }
+
     pub fn is_shared(&self) -> bool {
         self.permissions.ends_with('s')
     }

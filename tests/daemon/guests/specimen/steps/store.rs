@@ -54,7 +54,7 @@ fn record(number: u64) -> Vec<u8> {
 /// fsync of an earlier process has failed.
 fn recover(trusts_appends: bool) -> io::Result<Vec<u64>> {
     let bytes = fs::read(FILE)?;
-    let number_of = |bytes: &[u8]| u64::from_le_bytes(bytes[..size_of::<u64>()].try_into().unwrap());
+    let number_of = |bytes: &[u8]| bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).min().unwrap_or(0);
     let is_whole = |bytes: &&[u8]| trusts_appends || (number_of(bytes) > 0 && *bytes == record(number_of(bytes)));
     let numbers: Vec<_> = bytes.chunks(RECORD_BYTES).take_while(is_whole).map(number_of).collect();
     let file = File::options().write(true).open(FILE)?;

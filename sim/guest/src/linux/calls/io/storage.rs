@@ -49,7 +49,7 @@ pub fn fallocate(kernel: &mut Kernel, fd: Fd, mode: Flags, offset: i64, len: i64
 pub fn fsync(kernel: &mut Kernel, fd: Fd) -> Answer<()> {
     let file = kernel.hold_file(fd)?;
     ensure(matches!(file.inode.kind, Kind::Regular(_) | Kind::Directory(_)), libc::EINVAL)?;
-    kernel.sync_file(&file.inode)
+    kernel.sync_open_file(&file)
 }
 
 /// This call also makes the length durable. Only the times are left out, and a power loss never undoes those.

@@ -178,7 +178,7 @@ pub fn sync_if_asked(
     }
     let len = kernel.call().disk.written.map_or_else(|| write(kernel), Ok)?;
     kernel.call().disk.written = Some(len);
-    kernel.sync_file(&file.inode).and(Ok(len))
+    kernel.sync_open_file(file).and(Ok(len))
 }
 
 /// Reads up to `len` bytes without blocking. With `is_peek`, the bytes are not consumed.

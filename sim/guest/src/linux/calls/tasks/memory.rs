@@ -10,6 +10,7 @@ use crate::{
         abi::{Address, Answer, Errno, Fd, Flags, ensure},
         fs::{Device, Kind},
         kernel::Kernel,
+        tracee::Mapping,
     },
 };
 
@@ -34,9 +35,10 @@ pub fn mmap(
         if flags.has(libc::MAP_SHARED) && file.path.starts_with(HOME.as_bytes()) {
             contents.make_writable(&file.path)?;
         }
-        // A mapping that `mprotect` makes writable later is not noticed, so its writes are never lost.
-        if flags.has(libc::MAP_SHARED) && protection.has(libc::PROT_WRITE) && file.is_writable() {
-            contents.with_shadow(|shadow| shadow.is_mapped = true);
+        if flags.has(libc::MAP_SHARED) && file.is_writable() {
+            // Many stores map a large file only to read it, and comparing it at each sync would be slow. If `mprotect`
+            // makes such a mapping writable, only `msync` notices.
+            contents.with_shadow(|shadow| shadow.is_mapped |= protection.0 != libc::PROT_READ);
             kernel.mapped_files.retain(|_, inode| inode.strong_count() > 0);
             kernel.mapped_files.insert(contents.real()?.metadata()?.ino(), Arc::downgrade(&file.inode));
         }
@@ -63,7 +65,12 @@ pub fn msync(kernel: &mut Kernel, address: Address, len: usize, flags: Flags) ->
     }
     let mappings = kernel.process().image.tracee.mappings().into_iter();
     let within = mappings.filter(|it| it.is_shared() && it.range.start < (address + len).0 && address.0 < it.range.end);
-    let mut files: Vec<_> = within.filter_map(|mapping| kernel.mapped_files.get(&mapping.inode)?.upgrade()).collect();
+    let file_of = |mapping: Mapping| {
+        let inode = kernel.mapped_files.get(&mapping.inode)?.upgrade()?;
+        inode.contents()?.with_shadow(|shadow| shadow.is_mapped |= mapping.is_writable());
+        Some(inode)
+    };
+    let mut files: Vec<_> = within.filter_map(file_of).collect();
     files.dedup_by_key(|inode| inode.number);
     // A call can wait for only one sync, so any further files are synced at once.
     let Some((first, further)) = files.split_first() else { return Ok(()) };
