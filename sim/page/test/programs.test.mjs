@@ -54,6 +54,15 @@ const CALM = [
   program('one', String.raw`print "\@detcd enter job\n"; sleep 100`),
 ].join('\n')
 
+const mark = (fields) => `print '@detcd ${JSON.stringify(fields)}', "\\n";`
+
+const LOST = [
+  'claim = "Nothing is lost."',
+  'cluster.nodes = 0',
+  program('writer', `${mark({ call: 1, op: 'add', value: 5 })} ${mark({ return: 1, outcome: 'ok' })} sleep 100`),
+  program('reader', `sleep 2; ${mark({ call: 1, op: 'read' })} ${mark({ return: 1, outcome: 'ok', value: [] })} sleep 100`),
+].join('\n')
+
 const hasGuests = process.platform === 'linux' && process.arch === 'x64'
 
 describe('a run with programs', { skip: !hasGuests && 'programs run only on Linux on x86-64' }, () => {
@@ -112,6 +121,18 @@ describe('a run with programs', { skip: !hasGuests && 'programs run only on Linu
     const overflows = await page.locator('header, .bar, .legend, .timeline').evaluateAll((bars) =>
       bars.filter((bar) => bar.scrollHeight > bar.clientHeight || bar.scrollWidth > bar.clientWidth).map((bar) => bar.className))
     assert.deepEqual(overflows, [])
+  })
+
+  test('the printed calls that contradict each other are marked, and there is no lane for members', async () => {
+    await open(bench.run([bench.scenario(LOST)]))
+    assert.match(await text('header'), /^Failedreader #2 calls read: expected every acknowledged element, including 5/)
+    assert.equal(await text('.legend .suspects'), '#1 and #2 contradict each other')
+    const tips = await tooltips()
+    const { x, y } = find(tips, /writer #1 calls add 5/)
+    const marked = await Promise.all([-6, -3, 0, 3, 6].map((dx) => hasColor(x + dx, y + 2, '--violated')))
+    assert.ok(marked.includes(true))
+    assert.ok(!tips.some(({ words }) => words === 'members'))
+    assert.equal(await page.getByText('Unfold the members').count(), 0)
   })
 
   test('the lanes tell in words what each program did and what struck it', async () => {
