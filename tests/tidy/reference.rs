@@ -169,6 +169,7 @@ fn targets(properties: Properties) -> &'static str {
     match properties.targets {
         Targets::OneNodeOrAll if properties.hits_programs => "`on` can be one member, `all`, or a program.",
         Targets::OneNodeOrAll => "`on` can be one member or `all`.",
+        Targets::OneNode if properties.hits_programs => "`on` must be one member, or a program.",
         Targets::OneNode => "`on` must be one member.",
         Targets::OneSpare => "`on` must be `spare`.",
         Targets::Program => "`on` must be a program, or one of its machines.",

@@ -26,5 +26,5 @@ pub use self::{
     command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
     control::{Control, ProcessInfo},
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
-    storage::{Admission, DiskOp, DiskOpKind, Loss, Storage},
+    storage::{Admission, DataLoss, DiskOp, DiskOpKind, Loss, Storage},
 };

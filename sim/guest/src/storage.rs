@@ -3,8 +3,8 @@ use std::{fmt, time::Duration};
 
 /// Lets the simulator see, delay and fail the operations on a disk.
 pub trait Storage {
-    /// Called once for each operation except a read, just before it takes effect. Returns whether the machine must
-    /// stand still for a moment, because a fault strikes here.
+    /// Called once for each operation except a read, just before it takes effect. Returns `true` if a fault strikes
+    /// here. The machine must then stand still for a moment, so that the fault can act before the operation does.
     fn announce(&self, op: &DiskOp<'_>) -> bool;
 
     /// Decides whether an operation takes effect. After a wait, the simulator is asked again.
@@ -52,44 +52,70 @@ pub enum Admission {
 /// Something that a power loss has taken. Paths have the form of [`DiskOp::path`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
-    Data {
+    Data(DataLoss),
+    Creation {
         path: String,
-        /// The size of the sectors that have changed or are gone, and the offset of the first.
-        bytes: u64,
-        offset: u64,
-        len_before: u64,
-        len_after: u64,
-        /// Whether an fsync of the file has failed since the last power loss.
-        has_failed_sync: bool,
+        directory: String,
+        /// Whether the file itself was synced, which would have saved its name on most file systems.
+        was_synced: bool,
     },
-    /// A creation has no `from`, a removal has no `to`, and a rename has both.
-    Name { from: Option<String>, to: Option<String>, directory: String },
+    Removal {
+        path: String,
+        directory: String,
+    },
+    Rename {
+        from: String,
+        to: String,
+        directory: String,
+    },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DataLoss {
+    pub path: String,
+    /// The number of bytes that have changed or are gone.
+    pub bytes: u64,
+    pub first_offset: Option<u64>,
+    /// The first offset at which zeros have replaced data.
+    pub zeros_offset: Option<u64>,
+    pub len_before: u64,
+    pub len_after: u64,
+    /// Whether an fsync of the file has failed since the last power loss.
+    pub has_failed_sync: bool,
 }
 
 /// Continues the sentence "the machine loses ...".
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Loss::Data { path, bytes, offset, len_before, len_after, has_failed_sync } => {
-                match bytes {
-                    0 => write!(f, "the new length of {path}")?,
-                    _ => write!(f, "{bytes} bytes of {path}, the first at offset {offset}")?,
-                }
-                if len_before != len_after {
-                    write!(f, " (its length is {len_after} instead of {len_before})")?;
-                }
-                let cause =
-                    if *has_failed_sync { "an fsync of the file had failed" } else { "the file was not synced" };
-                write!(f, ", because {cause}")
-            }
-            Loss::Name { from, to, directory } => {
-                match (from, to) {
-                    (Some(from), Some(to)) => write!(f, "the rename of {from} to {to}")?,
-                    (Some(removed), None) => write!(f, "the removal of {removed}")?,
-                    (None, created) => write!(f, "the creation of {}", created.as_deref().unwrap_or_default())?,
-                }
-                write!(f, ", because the directory {directory} was not synced")
-            }
+        let (change, directory) = match self {
+            Loss::Data(loss) => return loss.fmt(f),
+            Loss::Creation { path, directory, .. } => (format!("creation of {path}"), directory),
+            Loss::Removal { path, directory } => (format!("removal of {path}"), directory),
+            Loss::Rename { from, to, directory } => (format!("rename of {from} to {to}"), directory),
+        };
+        write!(f, "the {change}, because the directory {directory} was not synced")?;
+        if let Loss::Creation { was_synced: true, .. } = self {
+            write!(f, " (only the file was; see disk.fsync_saves_name)")?;
         }
+        Ok(())
+    }
+}
+
+impl fmt::Display for DataLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let DataLoss { path, bytes, len_before, len_after, .. } = self;
+        match self.first_offset {
+            None => write!(f, "the new length of {path}")?,
+            Some(offset) if *bytes == 1 => write!(f, "the byte at offset {offset} of {path}")?,
+            Some(offset) => write!(f, "{bytes} bytes of {path}, the first at offset {offset}")?,
+        }
+        let length = (len_before != len_after).then(|| format!("its length is {len_after} instead of {len_before}"));
+        let zeros = self.zeros_offset.map(|offset| format!("it has zeros at offset {offset}"));
+        let details: Vec<_> = length.into_iter().chain(zeros).collect();
+        if !details.is_empty() {
+            write!(f, " ({})", details.join(", and "))?;
+        }
+        let cause = if self.has_failed_sync { "an fsync of the file had failed" } else { "the file was not synced" };
+        write!(f, ", because {cause}")
     }
 }

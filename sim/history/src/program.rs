@@ -120,6 +120,8 @@ pub enum ProgramEvent {
         /// Identifies the call among those of all programs.
         number: u64,
         phase: OperationPhase,
+        /// Whether the call changes nothing in the store.
+        is_read: bool,
         /// What a report shows, such as `put k 5`.
         text: Text,
         /// The line for `check-history`.

@@ -174,7 +174,7 @@ fn mistakes_in_programs_are_named_before_the_run() {
     check(&fault("kind = 'pause'\non = 'a'\nprocess = '('"), "expected a regular expression");
     check(&fault("kind = 'kill'\non = 'b'"), "n7, a");
     check(
-        &fault("kind = 'disk_full'\non = 'a'"),
+        &fault("kind = 'misdirected_write'\non = 'a'"),
         "this fault works only on members; the faults for programs are power_loss, kill",
     );
     check(&fault("kind = 'partition'\non = 'a'\nshape = 'bridge'"), "this shape applies only between members");

@@ -42,7 +42,7 @@ pub struct Plan {
     pub reference: Result<Arc<Reference>, String>,
     /// Set if a search has chosen the faults.
     pub choice: Option<Choice>,
-    /// The reason why a search could choose no faults.
+    /// Set if a search cannot work. It gives the reason, and makes the run undecided.
     pub search_failure: Option<String>,
 }
 

@@ -146,10 +146,11 @@ mod tests {
     #[test]
     fn what_a_fault_lists_reads_back_as_the_same_fault() {
         let read = |text: &str| {
+            let outcome = if text.contains("on = 'a'") { "" } else { "expect.outcome = 'refuses'" };
             let world = if text.contains("random_operators") { "fast" } else { "full" };
             let text = format!(
                 "claim = 'It holds.'\nworld = '{world}'\ncluster = {{ nodes = 3, spares = 1 }}\n\
-                 faults = [{{ duration_ms = 1, at_ms = [5], keep_quorum = false, {text} }}]\nexpect.outcome = 'refuses'"
+                 faults = [{{ duration_ms = 1, at_ms = [5], keep_quorum = false, {text} }}]\n{outcome}"
             );
             let text = if world == "full" { text + "\nprograms = [{ name = 'a', command = ['a'] }]" } else { text };
             let scenario = Scenario::parse("x.toml", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));

@@ -15,6 +15,9 @@ pub enum Role {
     Follower,
 }
 
+/// The note that a run records for a machine when it becomes the leader.
+pub const IS_LEADER: &str = "is the leader";
+
 const ROLES: [(&str, Role); 3] = [("all", Role::All), ("leader", Role::Leader), ("follower", Role::Follower)];
 
 impl Role {
@@ -71,7 +74,7 @@ impl Leaders {
             if machines.iter().any(|own| own == named)
                 && leader.replace(named.to_owned()).is_none_or(|old| old != named)
             {
-                self.log.note(named, "is the leader");
+                self.log.note(named, IS_LEADER);
             }
         }
     }

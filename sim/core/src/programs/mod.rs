@@ -64,7 +64,7 @@ pub use self::{
     },
     guest::{Guest, GuestProcess, Pause},
     kubernetes::{API_SERVER, KubernetesOptions, MANAGER},
-    leaders::Role,
+    leaders::{IS_LEADER, Role},
     log::{Log, Stop},
     options::{OnExit, ProgramOptions},
     store::StoreLog,
@@ -296,8 +296,8 @@ impl Programs {
         let exits = self.guests().iter().map(Guest::checked_exits).sum();
         rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
         if rows.is_empty() {
-            let why = "no check ran. Let a program print a line such as `@detcd enter NAME`, give the scenario `[[checks]]` or \
-                       `[compare]`, or let a program end with on_exit = 'done'";
+            let why = "no check ran. Let a program print a line such as `@detcd enter NAME` or `@detcd {\"call\":...}`, \
+                       give the scenario `[[checks]]` or `[compare]`, or let a program end with on_exit = 'done'";
             rows.push(("checks", Verdict::Undecided { why: why.into() }));
         }
         rows

@@ -283,6 +283,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     let mut missing = Vec::new();
     for (name, verdict) in &run.checkers {
         match verdict {
+            Verdict::Undecided { why } if *name == "checks" => missing.push(why.clone()),
             Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
             Verdict::Holds { checked: 0, .. } if is_asked_for(scenario, name) => {
                 missing.push(format!("{name} had nothing to check{}", to_give_work(name)))
@@ -370,7 +371,7 @@ const NO_EFFECT: &str = "no fault took effect";
 const NOT_MET: &str = "no program met a fault";
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
-const NO_CALLS: &str = "Pass `{endpoints}` to the programs";
+const NO_CALLS: &str = "Pass `{endpoints}` to the programs, set cluster.nodes = 0 if they need no etcd";
 
 /// Whether the scenario's workload includes the kind of calls that this checker verifies.
 fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
@@ -399,15 +400,20 @@ fn to_give_work(checker: &str) -> &'static str {
 /// Advice on how to change a scenario so that a fault of this entry takes effect.
 fn to_take_effect(scenario: &Scenario, run: &Run, name: &str) -> &'static str {
     let obstacles = || run.faults.iter().filter(|stats| stats.name == name).flat_map(|stats| stats.obstacles.keys());
+    let faults = || scenario.faults.iter().filter(|entry| entry.name == name).map(|entry| &entry.fault);
     match obstacles().next().map(String::as_str) {
         Some(why) if why.contains("quorum") => "Add nodes, set keep_quorum = false",
         Some(why) if why.contains("waits for") => "Change its `when`, add a fault that causes the event",
         Some(why) if why.contains("/leader") || why.contains("/follower") => {
-            "Let the program's pattern `leader` match a line before that time"
+            "Let the program's pattern `leader` match a line before that time (a group in it must capture a host name or \
+             an address)"
         }
         Some(_) => "Change its `on` or its time",
-        None if scenario.faults.iter().any(|entry| entry.name == name && entry.fault.process().is_some()) => {
+        None if faults().any(|fault| fault.process().is_some()) => {
             "Let `process` match a command line at that time, let the fault last longer (duration_ms)"
+        }
+        None if faults().any(|fault| fault.to_toml().iter().any(|(field, _)| *field == "path")) => {
+            "Let `path` match a file that the program uses, let the fault last longer (duration_ms)"
         }
         None => "Let it last longer (duration_ms)",
     }

@@ -60,12 +60,9 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
         let checks: u64 = summary.checkers.iter().map(|row| row.checked).sum();
         let calls = format!("{} calls succeeded; ", summary.ops.acknowledged);
         let calls = if plan.scenario.cluster.nodes > 0 { &calls } else { "" };
-        writeln!(
-            out,
-            "checked   {checks} facts by {} checkers; {calls}{}",
-            summary.checkers.iter().filter(|row| row.checked > 0).count(),
-            time(summary)
-        )?;
+        let checkers = summary.checkers.iter().filter(|row| row.checked > 0).count();
+        let noun = if checkers == 1 { "checker" } else { "checkers" };
+        writeln!(out, "checked   {checks} facts by {checkers} {noun}; {calls}{}", time(summary))?;
     }
     if run.checkers.iter().any(|(name, verdict)| *name == REPETITION && matches!(verdict, Verdict::Holds { .. })) {
         writeln!(out, "repeated  a second run was the same")?;

@@ -17,16 +17,18 @@ const WHEN_DOC: &str = "The fault is injected at the moment of an event on a mem
     - A write has the format `before|after write [COUNT] [to KEY]`, for example `after write 2 to jobs/`. Only the \
     writes to keys that begin with `KEY` count. `before` is the moment before the request leaves the machine, and \
     `after` is the moment before the program reads the answer.\n\
-    - `before|after delete [COUNT] [of KEY]` counts only the calls that delete, and `create` only those that create an \
-    object of Kubernetes.\n\
+    - `before|after delete [COUNT] [of KEY]` counts only the calls that delete, and `create` only those that create a \
+    Kubernetes object.\n\
     - An operation on a file has the format `before|after OPERATION [COUNT] [of PATH]`, for example `before fsync of \
     data/*.log`. The operations are `fsync`, `write_file`, `truncate`, `create_file`, `rename` and `remove_file`. \
+    `fsync` also stands for `fdatasync` and `msync`. \
     `PATH` is relative to `/machine`, `*` stands for any characters other than `/`, and a path that ends with `/` \
     stands for all files below it. In a scenario with members, `fsync` means that of a member, unless there is a \
     `PATH` or `by` names a program.";
-const BY_DOC: &str = "This is the member on which the event in `when` must happen, or the program that must write. Set \
-    this field if the fault should hit something else. By default it is the target itself.";
-const NO_EVENTS: &str = "expected before|after OPERATION [COUNT] [of PATH], with the operation fsync, write_file, \
+const BY_DOC: &str = "This is the member on which the event in `when` must happen, or the program that must make the \
+    write or the operation on a file. By default that is the fault's target. Set this field to let an event on one \
+    machine start a fault on another.";
+const FILE_CUE: &str = "expected before|after OPERATION [COUNT] [of PATH], with the operation fsync, write_file, \
     truncate, create_file, rename or remove_file";
 
 /// The event at which a fault is injected.
@@ -59,23 +61,28 @@ impl Cue {
         let members = TARGETS.map(|(name, target)| (name, Some(target)));
         let by = fields.choice_or_name("by", BY_DOC, &members, None, programs);
         let when = when?;
-        let program = by.as_ref().err().map(String::as_str).or(on.filter(|_| by == Ok(None)));
+        let program = match &by {
+            Err(program) => Some(program.as_str()),
+            Ok(None) => on,
+            Ok(Some(_member)) => None,
+        };
         let is_fsync = when.split_whitespace().take(2).any(|word| word == "fsync");
-        let may_be_of_member = has_members && by.is_ok() && is_fsync && !when.contains(" of ");
-        let file = FileTrigger::parse(&when).filter(|_| !may_be_of_member);
+        let is_fsync_of_member = has_members && by.is_ok() && is_fsync && !when.contains(" of ");
+        let file = FileTrigger::parse(&when).filter(|_| !is_fsync_of_member);
         let name = program.map_or("", |program| Role::split(program).0);
         let of_program = match file {
             Some(trigger) => Some(trigger.map(|trigger| Cue::File { trigger, by: name.to_owned() })),
+            None if !has_members => Some(Err(FILE_CUE.into())),
             None => WriteTrigger::parse(&when, name).map(|trigger| trigger.map(Cue::Write)),
         };
         let cue = match (of_program, &by) {
             (Some(cue), _) => {
-                if program.is_none() {
+                // Without members, a target that is no program has been reported already.
+                if program.is_none() && (has_members || by != Ok(None)) {
                     fields.wrong("by", "expected the program that writes, either here or in `on`");
                 }
                 cue
             }
-            (None, _) if !has_members => Err(NO_EVENTS.into()),
             (None, Ok(Some(Target::Rolling)) | Err(_)) => {
                 fields.wrong("by", "expected one node");
                 return None;

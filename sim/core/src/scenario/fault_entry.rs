@@ -226,7 +226,10 @@ fn read_target(
              need the program's field `leader`. In a scenario without members in which only one program has that \
              field, `leader` and `follower` mean the same.";
     let default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
-    let on = fields.choice_or_name("on", target_doc, &TARGETS, default, programs);
+    let is_offered =
+        |(_, target): &(&str, Target)| cluster.nodes > 0 || matches!(target, Target::Leader | Target::Follower);
+    let targets: Vec<_> = TARGETS.into_iter().filter(is_offered).collect();
+    let on = fields.choice_or_name("on", target_doc, &targets, default, programs);
     let target = on.clone().unwrap_or(default);
     if cluster.nodes > 0 {
         check_target(fields, fault, target, cluster);

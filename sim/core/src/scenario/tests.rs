@@ -137,16 +137,16 @@ fn mistakes_of_one_field() {
     x.toml:5: cluster.node: unknown field; did you mean nodes?
 
     cluster.nodes = 8
-    x.toml:2: cluster.nodes = 8: expected a whole number from 1 to 7
+    x.toml:2: cluster.nodes = 8: expected a whole number from 0 to 7
 
     cluster.nodes = 'three'
-    x.toml:2: cluster.nodes = 'three': expected a whole number from 1 to 7
+    x.toml:2: cluster.nodes = 'three': expected a whole number from 0 to 7
 
     cluster.nodes = 3.0
-    x.toml:2: cluster.nodes = 3.0: expected a whole number from 1 to 7
+    x.toml:2: cluster.nodes = 3.0: expected a whole number from 0 to 7
 
     cluster.nodes = 99999999999999999999
-    x.toml:2: cluster.nodes = 99999999999999999999: expected a whole number from 1 to 7
+    x.toml:2: cluster.nodes = 99999999999999999999: expected a whole number from 0 to 7
 
     cluster = 3
     x.toml:2: cluster = 3: expected a table
@@ -418,7 +418,7 @@ fn all_mistakes_are_reported_together() {
     "#;
     insta::assert_snapshot!(mistakes(text), @r#"
     x.toml:3: run_ms = "long": expected a whole number from 1000 to 86400000
-    x.toml:6: cluster.nodes = 9: expected a whole number from 1 to 7
+    x.toml:6: cluster.nodes = 9: expected a whole number from 0 to 7
     x.toml:7: cluster.heart: unknown field; did you mean heartbeat_ms?
     x.toml:11: faults.on = "everyone": unknown; one of leader, follower, any, all, rolling, learner, spare, n1, n2, n3, n4, n5, n6, n7
     x.toml:13: faults.duration_ms = 0: expected a whole number from 1 to 3600000, or [least, most]

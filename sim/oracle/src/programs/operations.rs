@@ -1,5 +1,5 @@
 //! Checks the history that programs have printed, with the same checker as `check-history`.
-use detcd_history::{Event, ProgramEvent, Stamped, Text};
+use detcd_history::{Event, OperationPhase, ProgramEvent, Stamped, Text};
 use detcd_linearizability::{self as linearizability, Judgement, Options, Order};
 
 use crate::{
@@ -9,6 +9,8 @@ use crate::{
 
 /// The name of the check in reports.
 pub const HISTORY: &str = "history";
+const NO_WRITE: &str = "no write has been acknowledged, so none could be lost. Let a client write, and print the end of \
+                        each call";
 
 /// A line of the history, with the event that has it.
 struct Line<'a> {
@@ -52,8 +54,16 @@ pub fn check_printed_history(history: &[Stamped]) -> Option<Verdict> {
         }
         _ if let Some(why) = unobserved_fault(history, last_checked) => Verdict::Undecided { why },
         linearizability::Verdict::Undecided { why } => Verdict::Undecided { why },
+        linearizability::Verdict::Linearizable if !history.iter().any(acknowledges_write) => {
+            Verdict::Undecided { why: NO_WRITE.into() }
+        }
         linearizability::Verdict::Linearizable => Verdict::Holds { checked: counts.observed as u64, undecided: 0 },
     })
+}
+
+fn acknowledges_write(stamped: &Stamped) -> bool {
+    let Event::Program { what, .. } = &stamped.event else { return false };
+    matches!(what, ProgramEvent::Operation { phase: OperationPhase::Succeeded, is_read: false, .. })
 }
 
 fn judge(text: &str) -> Result<Judgement, linearizability::ParseError> {
@@ -84,7 +94,8 @@ fn unobserved_fault(history: &[Stamped], last_checked: u64) -> Option<String> {
     (last_checked < begin).then(|| {
         format!(
             "no read has succeeded after {} began, so a loss would not show. Let a client read until the run ends. If \
-             the store needs more time to come back, raise recovery_phase_ms",
+             the store has not come back, `--log programs=info` shows why. If it needs more time, raise \
+             recovery_phase_ms",
             describe::id_of_fault(fault)
         )
     })

@@ -79,7 +79,8 @@ fn assert(arguments: &str) -> io::Result<()> {
 fn count(file: &str) -> io::Result<()> {
     let start = fs::read(file).unwrap_or_default().len() + 1;
     println!("start {start}");
-    fs::write(file, vec![b'.'; start])
+    fs::write(file, vec![b'.'; start])?;
+    [file, "."].into_iter().try_for_each(|path| fs::File::open(path)?.sync_all())
 }
 
 /// Takes `METHOD SECONDS`, and waits until the wall clock has advanced by SECONDS. METHOD is `sleep`, `condition` (a

@@ -4,7 +4,8 @@ use super::{
     scripts, store, sweep,
 };
 
-/// Runs a command at 5.5 s, while the fault is active, and returns the lines that it has printed.
+/// Runs a command while the fault is active, and returns the lines that it has printed. Of an error message, only the
+/// part after the last colon is kept.
 fn lines_under(fields: &str, command: &str) -> Vec<String> {
     let first = format!("mkdir d; echo old >d/file; sleep 3; ({command}) 2>&1; echo status $?");
     let report = scripts(&first, ":", &format!("{CHECK}{}", fault(&format!("on = 'a'\n{fields}")))).run();
@@ -13,7 +14,7 @@ fn lines_under(fields: &str, command: &str) -> Vec<String> {
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
-fn each_kind_of_operation_can_fail() {
+fn reads_writes_syncs_and_changes_of_names_can_fail() {
     const FAILS: [&str; 2] = ["Input/output error", "status 1"];
     assert_eq!(lines_under("kind = 'io_error'\nio = 'read'", "cat d/file"), FAILS);
     assert_eq!(lines_under("kind = 'io_error'\npath = 'd'", "/bin/echo >other && /bin/echo >>d/file"), FAILS);
@@ -86,6 +87,7 @@ fn the_files_of_members_and_of_programs_are_not_confused() {
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_failed_fsync_is_reported_once_to_each_open_file() {
+    // Opens the file twice, syncs A, B and B again, and prints 1 for each sync that succeeds.
     let script = r#"use IO::Handle; open A, ">>d/file"; open B, ">>d/file"; print((map { $_->sync ? 1 : 0 } *A{IO}, *B{IO}, *B{IO}), "\n")"#;
     let command = format!("/usr/bin/perl -e '{script}'");
     assert_eq!(lines_under("kind = 'fsync_error'", &command), ["001", "status 0"]);
@@ -93,8 +95,9 @@ fn a_failed_fsync_is_reported_once_to_each_open_file() {
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
-fn a_file_keeps_its_reserved_space_and_its_path() {
+fn a_full_disk_allows_writes_to_reserved_space() {
     let fault = fault("kind = 'disk_full'\non = 'a'\npath = 'f'");
+    // The fault must still find the file by its path after a second name has come and gone.
     let first = ": >f; ln f g; rm g; fallocate --keep-size --length 8192 f; sleep 3; \
                  for n in 1 2 3; do head -c 4096 /dev/zero 2>/dev/null >>f && echo $n; done";
     assert_eq!(scripts(first, ":", &format!("{CHECK}{fault}")).run().expect(0, &[]).lines("a"), ["1", "2"]);

@@ -19,9 +19,9 @@ const NEW: &str = r#"{"return":1,"outcome":"ok","value":"new"}"#;
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn keys_are_checked_across_programs_that_number_their_calls_alike() {
     run(&[PUT, OK], &[GET, NEW], "").expect(0, &["history: holds (1 checks)"]);
-    run(&[PUT], &[GET, OK], "").expect(0, &[]);
+    run(&[PUT, OK, &PUT.replace("new", "open")], &[GET, NEW], "").expect(0, &[]);
     let story = ["VIOLATED: history", "b #2 calls get k", r#"expected  "new""#, r#"a #1 calls put k "new""#];
-    run(&[PUT, OK], &[GET, OK], "").expect(1, &story);
+    run(&[PUT, OK], &[GET, OK], "").expect(1, &story).expect(1, &["ok without the field `value`"]);
 }
 
 #[test]
@@ -39,6 +39,7 @@ fn jepsens_records_are_checked_as_a_register() {
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_history_that_cannot_show_a_loss_is_undecided() {
     run(&[PUT, OK], &[], "").expect(2, &["no read or compare-and-set has succeeded"]);
+    run(&[PUT], &[GET, OK], "").expect(2, &["no write has been acknowledged"]);
     let fault = fault("kind = 'pause'\non = 'a'");
     run(&[PUT, OK], &[GET, NEW], &fault).expect(2, &["no read has succeeded after pause/1 began"]);
 }

@@ -28,7 +28,8 @@ fn a_search_finds_each_known_mistake_and_the_fixed_forms_hold() {
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn the_report_says_what_was_lost_and_which_sync_was_missing() {
     let first = "echo old >log; echo old >gone; echo old >config; sync; \
-                 echo newer >>log; rm gone; echo new >next; sync next; mv next config; mkdir folder";
+                 echo newer >>log; rm gone; echo new >next; sync next; mv next config; mkdir folder; \
+                 echo new >synced; sync synced";
     let report = scripts(first, "cat log gone config; ls", &format!("{CHECK}{}", fault(LOSES_ALL))).run();
     assert_eq!(
         report.expect(0, &["in 1 power loss"]).lines("a"),
@@ -37,10 +38,11 @@ fn the_report_says_what_was_lost_and_which_sync_was_missing() {
     scripts(first, "exit 1", &fault(LOSES_ALL)).run().expect(
         1,
         &[
-            "a loses 10 bytes of log, the first at offset 0 (its length is 4 instead of 10), because the file was not synced",
+            "a loses 6 bytes of log, the first at offset 4 (its length is 4 instead of 10), because the file was not synced",
             "a loses the removal of gone, because the directory /machine was not synced",
             "a loses the rename of next to config, because",
             "a loses the creation of folder, because",
+            "a loses the creation of synced, because the directory /machine was not synced (only the file was",
         ],
     );
 }
@@ -85,6 +87,21 @@ fn a_power_loss_strikes_right_before_or_after_the_operation_that_it_names() {
     check("after fsync 2 of d/", &["1", "2"]);
     check("after write_file 3 of /machine/d/1.log", &["1", "2"]);
     check("after remove_file", &["1", "2", "3"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_path_that_matches_nothing_is_answered_with_those_that_the_program_uses() {
+    let fault = format!("[[faults]]\n{LOSES_ALL}\nwhen = 'before fsync of *.log'\nduration_ms = 100\n");
+    let report = scripts("mkdir d; : >d/1.log; sync d/1.log", ":", &format!("{CHECK}{fault}")).run();
+    report.expect(2, &["never happened (before fsync of *.log); a made this operation on d/1.log"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_report_says_where_zeros_have_replaced_data() {
+    let report = scripts("truncate --size 9 f; sync; echo new 1<>f", "exit 1", &fault(LOSES_ALL)).run();
+    report.expect(1, &["a loses 4 bytes of f, the first at offset 0 (it has zeros at offset 0)"]);
 }
 
 #[test]

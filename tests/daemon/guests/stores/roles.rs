@@ -64,3 +64,13 @@ fn the_operations_of_a_follower_do_not_count_for_the_leader() {
     let report = without_members(&format!("{}count = 2\nleader = 'I lead'\n{CHECK}{fault}", shell("db", script))).run();
     assert_eq!(report.expect(0, &[]).lines("db-1"), ["up", "I lead", "up", "I lead"]);
 }
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_pattern_that_finds_no_leader_is_blamed() {
+    let db = shell("db", "echo up; : >f; while sleep 1; do sync f; done");
+    let run = |more: &str| without_members(&format!("{db}leader = 'I lead'\n{CHECK}{more}")).run();
+    run("[search]").expect(2, &["the pattern `leader` of db finds no leader"]);
+    run("[[faults]]\nkind = 'kill'\non = 'leader'\nwhen = 'before fsync'\nduration_ms = 1\n")
+        .expect(2, &["Let the program's pattern `leader` match a line"]);
+}

@@ -26,14 +26,20 @@ from urllib.parse import urlsplit
 URLS = sys.argv[1:]
 MIX = [int(weight) for weight in os.environ.get("MIX", "12 4 1 1").split()]
 PAUSE = float(os.environ.get("PAUSE", "0.1"))
-FLOOD = iter(range(int(os.environ.get("FLOOD", "0"))))
+# The threads of a flood share this iterator, so that they make the given number of writes together.
+FLOOD_WRITES = iter(range(int(os.environ.get("FLOOD", "0"))))
 FLOOD_THREADS = 16
+# This is enough for a restart and several elections, and less than the shortest run.
 START_SECONDS_MAX = 14
 FAILURES = (OSError, http.client.HTTPException)
 
 
 def encode(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
+
+
+def decode(text: str) -> str:
+    return base64.b64decode(text).decode()
 
 
 def say(line: str) -> None:
@@ -70,12 +76,12 @@ class Client:
         self.has_answer = True
         return json.loads(text)
 
-    def call_store(self, path: str, step: int, **fields: object) -> Any:
-        """Makes a call after which the revision must have grown by at least `step`."""
+    def call_store(self, path: str, growth: int, **fields: object) -> Any:
+        """Makes a call after which the revision must have grown by at least `growth`."""
         answer = self.call(path, **fields)
         revision = int(answer["header"]["revision"])
-        if revision < self.newest + step:
-            say(f"fail the revision has fallen: {path} answers with {revision}, after an answer with {self.newest}")
+        if revision < self.newest + growth:
+            say(f"fail the revision has fallen: {path} answers with {revision}, but {self.newest} was acknowledged before")
         self.newest = revision
         return answer
 
@@ -88,7 +94,7 @@ class Client:
     def read(self, number: int) -> None:
         say(json.dumps({"call": number, "op": "read"}))
         answer = self.call("kv/range", key=encode("set/"), range_end=encode("set0"), keys_only=True)
-        found = {base64.b64decode(pair["key"]).decode()[4:]: int(pair["mod_revision"]) for pair in answer.get("kvs", [])}
+        found = {decode(pair["key"]).removeprefix("set/"): int(pair["mod_revision"]) for pair in answer.get("kvs", [])}
         say(json.dumps({"return": number, "outcome": "ok", "value": list(found)}))
         for key, revision in found.items():
             if self.revisions.setdefault(key, revision) != revision:
@@ -119,7 +125,7 @@ def work() -> None:
 def flood() -> None:
     time.sleep(3)
     client = Client([random.choice(URLS)])
-    for _ in FLOOD:
+    for _ in FLOOD_WRITES:
         try:
             client.call("kv/put", key=encode("flood"))
         except FAILURES:
@@ -142,7 +148,7 @@ def watch(url: str) -> None:
 
 
 for url in URLS:
-    threading.Thread(target=watch, args=[url]).start()
+    threading.Thread(target=watch, args=[url], daemon=True).start()
 for _ in range(FLOOD_THREADS if "FLOOD" in os.environ else 0):
-    threading.Thread(target=flood).start()
+    threading.Thread(target=flood, daemon=True).start()
 work()

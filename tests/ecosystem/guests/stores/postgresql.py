@@ -43,15 +43,15 @@ def work() -> None:
         server.sendall(framed(struct.pack("!i", PROTOCOL_VERSION) + b"user\0postgres\0\0"))
         receive(messages)
         query("CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY, text text)")
-        number = next(NUMBERS)
-        mark({"call": number, "op": "read"})
-        mark({"return": number, "outcome": "ok", "value": query("SELECT id FROM orders")})
         for number in NUMBERS:
-            mark({"call": number, "op": "add", "value": number})
-            query(f"INSERT INTO orders VALUES ({number}, repeat('x', {random.randrange(1500)}))")
-            mark({"return": number, "outcome": "ok"})
             if random.random() < 0.1:
+                mark({"call": number, "op": "read"})
+                mark({"return": number, "outcome": "ok", "value": query("SELECT id FROM orders")})
                 query("CHECKPOINT")
+            else:
+                mark({"call": number, "op": "add", "value": number})
+                query(f"INSERT INTO orders VALUES ({number}, repeat('x', {random.randrange(1500)}))")
+                mark({"return": number, "outcome": "ok"})
             time.sleep(0.05)
 
 

@@ -323,12 +323,12 @@ impl Injector {
     async fn inject_when_triggered(&self, planned: &PlannedFault) {
         let Start::When { ref cue, from, until } = planned.start else { unreachable!("it has a time") };
         let time = &self.context.time;
-        let mut obstacle = format!("the event that it waits for never happened ({cue})");
+        let mut obstacle = None;
         time.sleep_until(from).await;
         loop {
             let left = until.saturating_sub(time.now());
             let Some(Some(targets)) = executor::timeout(left, self.wait_for_cue(planned, cue)).await else {
-                return self.give_up(planned, obstacle);
+                return self.give_up(planned, obstacle.unwrap_or_else(|| self.why_never_cued(planned, cue)));
             };
             if time.now() >= planned.dropped_at {
                 return;
@@ -336,7 +336,7 @@ impl Injector {
             let is_down = targets.nodes.iter().any(|target| !self.context.works(*target));
             let down = is_down.then(|| "its target was down".to_owned());
             match down.or_else(|| self.obstacle(planned, &targets)) {
-                Some(found) => obstacle = found,
+                Some(found) => obstacle = Some(found),
                 None => {
                     let end = (time.now() + planned.lasts).min(self.context.end);
                     return self.inject(planned, &targets, end).await;

@@ -8,7 +8,10 @@ use super::Injector;
 use crate::{
     faults::{Targets, context::Context},
     monitor::target::{Candidates, Target},
-    programs::{Guest, Role, disk::FileTrigger},
+    programs::{
+        Guest, Role,
+        disk::{FileTrigger, matches_path},
+    },
     scenario::{Cue, schedule::PlannedFault},
 };
 
@@ -25,6 +28,16 @@ fn has_role(guest: &Guest, role: Role) -> bool {
         Role::Any | Role::All => true,
         Role::Leader | Role::Follower => guest.leads() == Some(role == Role::Leader),
     }
+}
+
+/// Returns the role that a machine of this program must have to be the fault's target.
+fn role_in(planned: &PlannedFault, program: &str) -> Role {
+    let target = planned.program.as_deref().map(Role::split).filter(|(name, _)| *name == program);
+    target.map_or(Role::Any, |(_, role)| role)
+}
+
+fn no_target(planned: &PlannedFault) -> String {
+    format!("there was no target (on = {})", planned.on())
 }
 
 impl Injector {
@@ -49,8 +62,7 @@ impl Injector {
     /// Returns the first machine of the program `by` that reaches the trigger. If the fault is meant for a role of that
     /// program, a machine without the role begins to count again.
     async fn wait_for_file(&self, planned: &PlannedFault, trigger: &FileTrigger, by: &str) -> Option<&Guest> {
-        let target = planned.program.as_deref().map(Role::split).filter(|(program, _)| *program == by);
-        let role = target.map_or(Role::Any, |(_, role)| role);
+        let role = role_in(planned, by);
         let reaches = async |guest| {
             loop {
                 Guest::disk(guest).wait_for(trigger.clone()).await.ok()?;
@@ -62,6 +74,22 @@ impl Injector {
         let machines = self.context.guests.iter().filter(|guest| guest.is_called(by));
         let waits: Vec<_> = machines.map(|guest| Box::pin(reaches(guest))).collect();
         if waits.is_empty() { None } else { select_all(waits).await.0 }
+    }
+
+    /// Explains why a fault has waited for its cue in vain.
+    pub(super) fn why_never_cued(&self, planned: &PlannedFault, cue: &Cue) -> String {
+        let never = format!("the event that it waits for never happened ({cue})");
+        let Cue::File { trigger, by } = cue else { return never };
+        let machines = || self.context.guests.iter().filter(|guest| guest.is_called(by));
+        let needs_leader = matches!(role_in(planned, by), Role::Leader | Role::Follower);
+        if needs_leader && machines().all(|guest| guest.leads().is_none()) {
+            return no_target(planned);
+        }
+        let paths: BTreeSet<_> = machines().flat_map(|guest| guest.disk().paths_seen(trigger.kind)).collect();
+        if paths.is_empty() || paths.iter().any(|path| matches_path(path, &trigger.path)) {
+            return never;
+        }
+        format!("{never}; {by} made this operation on {}", Vec::from_iter(paths).join(", "))
     }
 
     /// Chooses the targets of a fault whose cue this machine of this program has reached.
@@ -126,8 +154,7 @@ impl Injector {
             return Some("it was told to end".into());
         }
         if targets.is_empty() {
-            return (guests.is_empty() && calls_of.is_none())
-                .then(|| format!("there was no target (on = {})", planned.on()));
+            return (guests.is_empty() && calls_of.is_none()).then(|| no_target(planned));
         }
         if moves_members && targets.iter().any(is_moving) {
             return Some("another fault was replacing or moving its target".into());

@@ -33,6 +33,7 @@ pub fn plan(scenario: Scenario, seed: u64) -> Plan {
         }
     };
     let list = scenario.programs.search.as_ref().map(|_| faults::list(&scenario, &survey.places));
+    let search_failure = list.as_ref().and_then(|list| obstacle(&scenario, &survey, list));
     let reference = Ok(Arc::new(survey.reference));
     let Some(list) = list else { return Plan { reference, ..Plan::new(scenario, seed) } };
     let position = seed % POSITIONS;
@@ -41,7 +42,6 @@ pub fn plan(scenario: Scenario, seed: u64) -> Plan {
         Some(Some(attack)) => attack.clone(),
         Some(None) => faults::mixture(&scenario, &survey.places, &list, Seed(seed).child("mixture", 0)),
     };
-    let search_failure = list.is_empty().then(|| NO_PLACES.to_owned());
     let reference = search_failure.clone().map_or(reference, Err);
     let choice = Some(Choice { position, faults: list.len() as u64 });
     Plan { reference, choice, search_failure, ..Plan::new(with_faults(&scenario, Some(attack)), seed) }
@@ -50,14 +50,29 @@ pub fn plan(scenario: Scenario, seed: u64) -> Plan {
 const NO_PLACES: &str = "the search has found no place for a fault, because without faults the programs make no call \
     to etcd, write no object of Kubernetes, and keep no data of their own. `run --seed 0 --log programs=info` shows what they print";
 
+/// Returns the reason why a search with this list of faults would prove nothing.
+fn obstacle(scenario: &Scenario, survey: &Survey, list: &[Attack]) -> Option<String> {
+    let is_searched = |name| scenario.programs.search.iter().any(|search| search.on.contains(name));
+    let mut needs_leader = scenario.programs.all.iter().filter(|it| it.leader.is_some() && is_searched(&it.name));
+    match needs_leader.find(|program| !survey.with_leader.contains(&program.name)) {
+        Some(program) => Some(format!(
+            "without faults, the pattern `leader` of {} finds no leader. It must match a printed line, and a group in it \
+             must capture the host name or the address of a machine",
+            program.name
+        )),
+        None => list.is_empty().then(|| NO_PLACES.into()),
+    }
+}
+
 /// Lists the faults of a search, each with its seed.
 ///
 /// # Errors
-/// Fails if a run without faults does not hold, or shows no place for a fault.
+/// Fails if a run without faults does not hold, or shows no place for a fault or no leader.
 pub fn describe(scenario: &Scenario) -> Result<String, String> {
-    let list = faults::list(scenario, &Survey::of(scenario)?.places);
-    if list.is_empty() {
-        return Err(NO_PLACES.into());
+    let survey = Survey::of(scenario)?;
+    let list = faults::list(scenario, &survey.places);
+    if let Some(why) = obstacle(scenario, &survey, &list) {
+        return Err(why);
     }
     let lines = (1..).zip(&list).map(|(seed, attack)| format!("{seed:>4}  {attack}\n"));
     Ok(lines.chain([format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1)]).collect())

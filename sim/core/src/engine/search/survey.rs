@@ -1,5 +1,6 @@
 //! Runs a scenario twice without faults, and keeps what a search and a comparison need of these runs.
 use std::{
+    collections::BTreeSet,
     env,
     fs::{self, File},
     io::{self, Read, Write},
@@ -17,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     engine::runner::{self, Plan, Run},
-    programs::PROGRAMS,
+    programs::{IS_LEADER, PROGRAMS},
     scenario::Scenario,
 };
 
@@ -34,6 +35,8 @@ const UNUSED: [&str; 6] = ["claim", "found", "faults", "expect", "search", "comp
 pub struct Survey {
     pub reference: Reference,
     pub places: Places,
+    /// The programs of which a machine has been the leader.
+    pub with_leader: BTreeSet<String>,
 }
 
 impl Survey {
@@ -67,8 +70,10 @@ impl Survey {
         let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
         calm.programs.compare = None;
         let machines = calm.programs.tested_machines();
+        let mut with_leader = BTreeSet::new();
         let mut observe = |seed| {
             let run = runner::run(&Plan::new(calm.clone(), seed), &|_| {});
+            with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
             let date =
                 if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
             calm.clock.epoch_s += LATER_S;
@@ -80,8 +85,15 @@ impl Survey {
         let (first, mut places) = observe(SEEDS[0])?;
         let (second, other_places) = observe(SEEDS[1])?;
         places.keep_common(&other_places);
-        Ok(Survey { reference: Reference([first, second]), places })
+        Ok(Survey { reference: Reference([first, second]), places, with_leader })
     }
+}
+
+fn leaders(run: &Run) -> impl Iterator<Item = &str> {
+    run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Note { program, text } if &**text == IS_LEADER => Some(&**program),
+        _ => None,
+    })
 }
 
 /// Returns the reason why a run has failed or has not come to its end.

@@ -17,9 +17,16 @@ const ELEMENTS_SHOWN: usize = 8;
 
 #[derive(Default)]
 pub struct Operations {
-    /// The number and the time of each call without an end, by its machine and by the id that its process has given it.
-    open: BTreeMap<(String, String), (u64, Duration)>,
+    /// The calls without an end, by their machine and by the id that their process has given them.
+    open: BTreeMap<(String, String), Call>,
     last_number: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Call {
+    number: u64,
+    at: Duration,
+    is_read: bool,
 }
 
 impl Operations {
@@ -33,29 +40,32 @@ impl Operations {
         let id = &fields[id_field];
         let key = (machine.to_owned(), id.as_str().map_or_else(|| id.to_string(), str::to_owned));
         let now = SimTime::current().now();
-        let number = if phase == OperationPhase::Called {
+        let Call { number, is_read, .. } = if phase == OperationPhase::Called {
             self.last_number += 1;
-            match self.open.insert(key, (self.last_number, now)) {
+            let op = fields.get("op").or(fields.get("f")).and_then(Value::as_str);
+            let call = Call { number: self.last_number, at: now, is_read: matches!(op, Some("get" | "read")) };
+            match self.open.insert(key, call) {
                 Some(_) => return Err(format!("an end of the open call {id} before its id is used again")),
-                None => self.last_number,
+                None => call,
             }
         } else {
             match self.open.remove(&key) {
                 None => return Err(format!("an earlier line with which this process has begun the call {id}")),
-                Some((_, called)) if called == now => {
+                Some(call) if call.at == now => {
                     return Err("the line of a call to be printed before the call is made; flush each line".into());
                 }
-                Some((number, _)) => number,
+                Some(call) => call,
             }
         };
-        let text = describe(&fields, phase);
+        let text = describe(&fields, phase, is_read);
         fields.insert(id_field.into(), number.into());
         if id_field == "call" {
             fields.insert("client".into(), machine.into());
         }
         // Only the order of the lines counts, and Jepsen's indexes of different processes would contradict it.
         fields.remove("index");
-        Ok(ProgramEvent::Operation { number, phase, text: text.into(), line: Value::from(fields).to_string().into() })
+        let line = Value::from(fields).to_string().into();
+        Ok(ProgramEvent::Operation { number, phase, is_read, text: text.into(), line })
     }
 
     /// Leaves the open calls of a machine without an end, because its process has ended.
@@ -86,18 +96,23 @@ fn kind_of(fields: &Map<String, Value>) -> Result<(&'static str, OperationPhase)
 }
 
 /// Describes a call, such as `put a "b"`, or its end, such as `ok "b"`.
-fn describe(fields: &Map<String, Value>, phase: OperationPhase) -> String {
+fn describe(fields: &Map<String, Value>, phase: OperationPhase, is_read: bool) -> String {
+    let error =
+        fields.get("error").filter(|error| !error.is_null()).map_or(String::new(), |error| format!(" ({error})"));
     let (first, names) = match phase {
         OperationPhase::Called => (None, &SHOWN[..]),
+        OperationPhase::Succeeded if is_read && !fields.contains_key("value") => {
+            return "ok without the field `value`, which means that there is none".into();
+        }
         OperationPhase::Succeeded => (Some("ok".to_owned()), &SHOWN[3..]),
-        OperationPhase::Failed => return "it has had no effect".into(),
-        OperationPhase::Unknown => return "its outcome is unknown".into(),
+        OperationPhase::Failed => return format!("it has had no effect{error}"),
+        OperationPhase::Unknown => return format!("its outcome is unknown{error}"),
     };
     let show = |name: &&str| {
         Some(match (*name, fields.get(*name)?) {
             ("op" | "f" | "key", Value::String(word)) => word.clone(),
             ("key" | "value", Value::Null) if phase == OperationPhase::Called => return None,
-            (_, Value::Array(list)) if list.len() > ELEMENTS_SHOWN => format!("a list of {}", list.len()),
+            (_, Value::Array(list)) if list.len() > ELEMENTS_SHOWN => format!("with {} elements", list.len()),
             ("from" | "to" | "swapped", value) => format!("{name} {value}"),
             (_, value) => value.to_string(),
         })

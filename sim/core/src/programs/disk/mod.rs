@@ -2,7 +2,11 @@
 //! [`FileTrigger`].
 mod trigger;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use detcd_guest::{Admission, DiskOp, DiskOpKind, Storage};
 use detcd_history::{ProgramEvent, Text};
@@ -19,6 +23,8 @@ use super::{calls::Moment, log::Log};
 const SYNC_TIME: Duration = Duration::from_micros(500);
 /// The interval at which an operation checks whether a stall has ended.
 const STALL_INTERVAL: Duration = Duration::from_millis(1);
+/// The number of paths that are remembered for each kind of operation.
+const PATHS_KEPT: usize = 6;
 
 /// The faults and the triggers of one machine's disk. Clones share their state.
 #[derive(Clone)]
@@ -43,6 +49,8 @@ struct State {
     has_failed: bool,
     is_damaged: bool,
     waiters: Vec<Waiter>,
+    /// The first paths on which the machine has operated while a trigger was waiting.
+    paths: BTreeMap<DiskOpKind, BTreeSet<String>>,
 }
 
 struct Waiter {
@@ -94,6 +102,11 @@ impl GuestDisk {
         receiver
     }
 
+    /// Returns some paths on which the machine has made this kind of operation while a trigger was waiting.
+    pub fn paths_seen(&self, kind: DiskOpKind) -> BTreeSet<String> {
+        self.state.lock().paths.get(&kind).cloned().unwrap_or_default()
+    }
+
     /// Whether the current process has a reason to give up: it has got an error from the disk, or its files are damaged.
     pub(super) fn excuses_exit(&self) -> bool {
         let state = self.state.lock();
@@ -104,14 +117,18 @@ impl GuestDisk {
         self.state.lock().has_failed = false;
     }
 
-    pub(super) fn damaged(&self) {
+    pub(super) fn mark_damaged(&self) {
         self.state.lock().is_damaged = true;
     }
 
     /// Tells the triggers of an operation. Returns whether that has completed one of them.
     fn reach(&self, moment: Moment, op: &DiskOp) -> bool {
-        let waiters = &mut self.state.lock().waiters;
+        let State { waiters, paths, .. } = &mut *self.state.lock();
         waiters.retain(|waiter| !waiter.sender.is_canceled());
+        let paths = paths.entry(op.kind).or_default();
+        if !waiters.is_empty() && paths.len() < PATHS_KEPT {
+            paths.insert(op.path.to_owned());
+        }
         let completes = |waiter: &mut Waiter| {
             waiter.count += u64::from(waiter.trigger.selects(moment, op));
             waiter.count == waiter.trigger.count

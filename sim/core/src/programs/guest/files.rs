@@ -7,35 +7,40 @@ use detcd_world::{disk::Paths, seed::Rng};
 
 use super::{Guest, Setup};
 
-/// The most files and names that are listed for one power loss.
+/// A power loss lists this many files and names, and one more line for the rest.
 const LOSSES_SHOWN: usize = 8;
 
 impl Guest {
     /// Cuts the machine's power. Its connections are not closed, and `rng` decides what its disk loses. Returns whether
-    /// there was a process.
+    /// a process was running.
     pub fn power_off(&self, rng: &mut impl Rng) -> bool {
         let Setup { name, log, net, .. } = &self.0.setup;
         net.power_off(self.address());
         let was_running = self.end_process("loses power").is_some();
         let losses: Vec<Loss> = self.change_files(|disk| disk.lose_power(rng));
-        let more = losses.len().checked_sub(LOSSES_SHOWN + 1).map(|more| format!("{} more files and names", more + 1));
+        let more = match losses.len().saturating_sub(LOSSES_SHOWN) {
+            0 => None,
+            1 => losses.last().map(Loss::to_string),
+            hidden => Some(format!("changes of {hidden} more files and names")),
+        };
         for what in losses.iter().take(LOSSES_SHOWN).map(Loss::to_string).chain(more) {
             log.record(name, ProgramEvent::Lost { what: what.into() });
         }
         was_running
     }
 
-    /// Flips a bit in each of this many sectors of these files, and returns the number of flipped bits. No process may
-    /// run. From then on the program is allowed to exit, because it may have noticed the damage.
+    /// Flips a bit in each of this many sectors of these files, and returns the number of flipped bits. The caller must
+    /// have ended the process. From then on the program is allowed to exit, because it may have noticed the damage.
     pub fn flip_bits(&self, paths: &Paths, sectors: u64, rng: &mut impl Rng) -> u64 {
         let flipped = self.change_files(|disk| disk.flip_bits(&|path| paths.contain(path), sectors, rng));
         for (path, offset) in &flipped {
-            self.disk().damaged();
+            self.disk().mark_damaged();
             self.0.setup.log.note(self.name(), &format!("has a flipped bit in {path} at offset {offset}"));
         }
         flipped.len() as u64
     }
 
+    /// Applies a change to the disk, if the machine has one yet. An error of the host makes the run undecided.
     fn change_files<T>(&self, change: impl FnOnce(&Disk) -> io::Result<Vec<T>>) -> Vec<T> {
         let Some(Ok((_, disk))) = self.0.state.lock().launch.clone() else { return Vec::new() };
         change(&disk).unwrap_or_else(|error| {

@@ -1,5 +1,11 @@
 //! Changes directory entries, and keeps each change in the journal until it is durable.
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use detcd_disk::{Rng, Scope};
 
@@ -20,9 +26,15 @@ pub(super) struct NameChange {
     to: Option<Entry>,
     /// The inode number of the file that gets or loses a name.
     file: u64,
+    /// Whether that file has been synced since the change.
+    was_synced: AtomicBool,
 }
 
 impl NameChange {
+    fn new(from: Option<&Entry>, to: Option<&Entry>, file: &Inode) -> NameChange {
+        NameChange { from: from.cloned(), to: to.cloned(), file: file.number, was_synced: AtomicBool::new(false) }
+    }
+
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.from.iter().chain(&self.to)
     }
@@ -30,10 +42,13 @@ impl NameChange {
     fn describe(&self) -> Loss {
         let path = |entry: &Option<Entry>| entry.as_ref().and_then(Entry::disk_path);
         let directory = &self.entries().last().expect("a change has an entry").directory;
-        Loss::Name {
-            from: path(&self.from),
-            to: path(&self.to),
-            directory: disk_path(&directory.path()).unwrap_or_default(),
+        let directory = disk_path(&directory.path()).unwrap_or_default();
+        match (path(&self.from), path(&self.to)) {
+            (Some(from), Some(to)) => Loss::Rename { from, to, directory },
+            (Some(path), None) => Loss::Removal { path, directory },
+            (None, path) => {
+                Loss::Creation { path: path.unwrap_or_default(), directory, was_synced: self.was_synced.load(Relaxed) }
+            }
         }
     }
 }
@@ -53,13 +68,13 @@ impl Disk {
     pub(in crate::linux) fn link(&self, entry: &Entry, inode: &Arc<Inode>, wall_ns: u64) {
         entry.set(Some(inode.clone()), wall_ns);
         let scope = Scope { created_directory: inode.is_directory().then_some(inode.number), ..Scope::default() };
-        self.record(NameChange { from: None, to: Some(entry.clone()), file: inode.number }, scope);
+        self.record(NameChange::new(None, Some(entry), inode), scope);
     }
 
     pub(in crate::linux) fn unlink(&self, entry: &Entry, inode: &Inode, wall_ns: u64) {
         entry.set(None, wall_ns);
         let scope = Scope { removed_directory: inode.is_directory().then_some(inode.number), ..Scope::default() };
-        self.record(NameChange { from: Some(entry.clone()), to: None, file: inode.number }, scope);
+        self.record(NameChange::new(Some(entry), None, inode), scope);
     }
 
     /// Moves the file of `old` to `new`. The file of `new` is replaced or, with `exchanges`, moved to `old`.
@@ -77,7 +92,7 @@ impl Disk {
             moves_directory: has_directory && changes_directory,
             ..Scope::default()
         };
-        self.record(NameChange { from: Some(old.clone()), to: Some(new.clone()), file: moved.number }, scope);
+        self.record(NameChange::new(Some(old), Some(new), moved), scope);
     }
 
     fn record(&self, change: NameChange, scope: Scope) {
@@ -101,6 +116,9 @@ impl Disk {
         let mut journal = self.journal.lock();
         if inode.is_directory() {
             journal.sync(inode.number);
+        }
+        for change in journal.pending().filter(|change| change.file == inode.number) {
+            change.was_synced.store(true, Relaxed);
         }
         let saved = inode.ancestors().filter(|inode| inode.is_directory() || self.fsync_saves_name);
         let saved: Vec<_> = saved.map(|inode| inode.number).collect();

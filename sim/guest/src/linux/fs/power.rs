@@ -16,7 +16,7 @@ impl Disk {
         self.clear_memory()?;
         let mut losses = Vec::new();
         for (path, inode) in self.own_files() {
-            losses.extend(contents(&inode).with_shadow(|shadow| shadow.lose_power(path, rng))?);
+            losses.extend(contents(&inode).with_shadow(|shadow| shadow.lose_power(path, rng))?.map(Loss::Data));
         }
         Ok([losses, names].concat())
     }

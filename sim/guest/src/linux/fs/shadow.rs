@@ -12,7 +12,7 @@ use std::{
 
 use detcd_disk::{BLOCK, Content, Extents, Mark, Rng, SECTOR, units};
 
-use crate::Loss;
+use crate::DataLoss;
 
 /// A file is synced when this many bytes were written without a sync, because the model keeps each pending write in
 /// memory. Linux also writes dirty pages back by itself when there are too many. A short write counts as a whole block,
@@ -120,7 +120,7 @@ impl Shadow {
     }
 
     /// Undoes a random part of the pending changes, and describes that part.
-    pub fn lose_power(&mut self, path: String, rng: &mut impl Rng) -> io::Result<Option<Loss>> {
+    pub fn lose_power(&mut self, path: String, rng: &mut impl Rng) -> io::Result<Option<DataLoss>> {
         self.capture(0..self.len())?;
         let len_before = self.len();
         let has_failed_sync = std::mem::take(&mut self.has_failed_sync);
@@ -138,21 +138,33 @@ impl Shadow {
         unchanged.within(0..u64::MAX).for_each(|sectors| suspects.remove(sectors));
         let len_after = self.len();
         self.real.set_len(len_before.max(len_after))?;
-        let mut bytes = 0;
-        let mut first = None;
+        let mut loss = DataLoss { path, len_before, len_after, has_failed_sync, ..DataLoss::default() };
         for sectors in suspects.within(0..u64::MAX) {
             for sector in
                 self.differing(sectors.start * SECTOR..(sectors.end * SECTOR).min(len_before.max(len_after)))?
             {
-                self.real.write_all_at(&self.read_model(&sector), sector.start)?;
-                bytes += sector.end - sector.start;
-                first.get_or_insert(sector.start);
+                self.restore(&sector, &mut loss)?;
             }
         }
         self.real.set_len(len_after)?;
-        let offset = first.unwrap_or_default();
-        let loss = Loss::Data { path, bytes, offset, len_before, len_after, has_failed_sync };
-        Ok((bytes > 0 || len_before != len_after).then_some(loss))
+        Ok((loss.bytes > 0 || len_before != len_after).then_some(loss))
+    }
+
+    /// Copies a sector that differs from the model to the real file. The bytes from its first to its last difference
+    /// count as lost.
+    fn restore(&self, sector: &Range<u64>, loss: &mut DataLoss) -> io::Result<()> {
+        let before = self.read_real(sector)?;
+        let after = self.read_model(sector);
+        let mut differences = (0..after.len()).filter(|index| before[*index] != after[*index]);
+        let first = differences.next().expect("the sector differs");
+        let lost = &after[first..=differences.next_back().unwrap_or(first)];
+        let offset = sector.start + first as u64;
+        loss.bytes += lost.len() as u64;
+        loss.first_offset.get_or_insert(offset);
+        if offset < loss.len_after && lost.iter().all(|byte| *byte == 0) {
+            loss.zeros_offset.get_or_insert(offset);
+        }
+        self.real.write_all_at(&after, sector.start)
     }
 
     pub fn settled_sectors(&self) -> Vec<u64> {

@@ -168,11 +168,11 @@ impl Kernel {
         ensure(entry.inode.is_none(), libc::EEXIST)?;
         ensure(!entry.has_slash || inode.is_directory(), libc::ENOENT)?;
         entry.may_be_changed_by(self.user())?;
-        let link = |kernel: &Kernel| kernel.disk.link(entry, inode, kernel.clock.wall_ns());
-        // No fault hits the name of a socket, because `bind` cannot wait.
+        let add_name = |kernel: &Kernel| kernel.disk.link(entry, inode, kernel.clock.wall_ns());
+        // Faults leave the names of sockets and pipes alone, because `bind` cannot wait for the disk.
         match inode.kind {
-            Kind::Object => link(self),
-            _ => self.change_name(DiskOpKind::Create, entry, link)?,
+            Kind::Object => add_name(self),
+            _ => self.change_name(DiskOpKind::Create, entry, add_name)?,
         }
         self.notify_entry(entry, inode, libc::IN_CREATE, 0);
         Ok(())
