@@ -323,10 +323,11 @@ mod tests {
     use super::*;
 
     /// Scripts, or folders of scripts, that are not tasks because only another script, a test or dpkg starts them.
-    const PARTS: [&str; 13] = [
+    const PARTS: [&str; 14] = [
         "deploy/debian",
         "deploy/image-files",
         "examples/python",
+        "examples/stores",
         "tests/ecosystem/clients",
         "tests/ecosystem/installations",
         "tests/ecosystem/questions",

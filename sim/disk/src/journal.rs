@@ -2,8 +2,8 @@
 //!
 //! A change (a creation, a rename or a removal) is pending until its directory is synced (see `fsync(2)`). A rename is
 //! atomic (see `rename(2)`). If it is between two directories, a sync of either makes it durable, because file systems
-//! write it as one journal transaction. A change whose sync has failed is marked clean. Later syncs skip a clean change,
-//! unless they make another change durable that depends on it.
+//! write it as one journal transaction. A change whose sync has failed is marked clean. Later syncs skip a clean
+//! change, unless they make another change durable that depends on it.
 //!
 //! A change can become durable, or survive a power loss, only together with the earlier changes that it depends on:
 //! - Each change depends on the earlier changes of the same names.

@@ -87,7 +87,8 @@ pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> 
     judge_with(text, history, |op| op.key.as_deref(), SetOp::has_answer, options, decide)
 }
 
-/// Orders a history, and calls `decide` for its verdict and for the indexes of the operations that contradict each other.
+/// Orders a history, and calls `decide` for its verdict and for the indexes of the operations that contradict each
+/// other.
 fn judge_with<O: Clone>(
     text: Excerpt,
     history: &History<O>,

@@ -1,5 +1,5 @@
-//! A linearizability checker for histories of registers, key-value stores, locks and sets, including those of Jepsen, of
-//! Porcupine and of etcd's robustness tests.
+//! A linearizability checker for histories of registers, key-value stores, locks and sets, including those of Jepsen,
+//! of Porcupine and of etcd's robustness tests.
 //!
 //! A history is linearizable if its operations can be put into an order, called a linearization, that meets two
 //! conditions. First, a store that executes the operations one at a time in this order gives the recorded answers.

@@ -12,8 +12,8 @@ use super::common::usage_error;
 
 /// Check recorded histories for linearizability.
 ///
-/// It reads Jepsen's histories of registers, locks and sets (history.edn, history.txt, jepsen.log, or the same records as
-/// JSON), Porcupine's histories of a key-value store, the folder of a report of etcd's robustness tests, and JSON
+/// It reads Jepsen's histories of registers, locks and sets (history.edn, history.txt, jepsen.log, or the same records
+/// as JSON), Porcupine's histories of a key-value store, the folder of a report of etcd's robustness tests, and JSON
 /// lines, such as the file history.jsonl in a run under reports/runs. A file may be compressed with gzip.
 #[derive(clap::Args)]
 #[command(

@@ -92,8 +92,8 @@ fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Fo
     }
 }
 
-/// A counter also has the function `:add`, but its reads return a number. If nothing was added, the reads of a set still
-/// return a collection.
+/// A counter also has the function `:add`, but its reads return a number. If nothing was added, the reads of a set
+/// still return a collection.
 fn is_of_sets(events: &[Event]) -> bool {
     let mut values_read = events.iter().filter(|event| event.function == "read").filter_map(|event| event.value);
     let is_empty = |value: Excerpt| ["[]", "#{}", "()"].contains(&value.text);

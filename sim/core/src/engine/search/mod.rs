@@ -3,6 +3,7 @@
 //!
 //! The seed chooses the faults from the list in `faults.rs`, to which `stores.rs` adds the faults for programs that
 //! store data themselves. They are then written into the scenario, so the run and its repro file are ordinary ones.
+mod attack;
 mod faults;
 mod stores;
 mod survey;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use detcd_world::seed::Seed;
 use toml::{Table, Value};
 
-use self::faults::Attack;
+use self::attack::Attack;
 pub use self::survey::{CACHE, Survey};
 use super::runner::{Choice, Plan};
 use crate::scenario::Scenario;

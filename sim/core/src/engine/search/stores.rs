@@ -6,7 +6,7 @@
 use detcd_oracle::programs::{FilePlace, Places, ProgramPlaces};
 use detcd_world::seed::{Draw, Seed};
 
-use super::faults::{Attack, Entry, Start};
+use super::attack::{Attack, Entry, Start};
 use crate::{programs::ProgramOptions, scenario::Scenario};
 
 const POWER_LOSS: &str = "power_loss";

@@ -107,7 +107,7 @@ impl GuestDisk {
         self.state.lock().paths.get(&kind).cloned().unwrap_or_default()
     }
 
-    /// Whether the current process has a reason to give up: it has got an error from the disk, or its files are damaged.
+    /// Whether the current process has a reason to give up: its disk has failed, or its files are damaged.
     pub(super) fn excuses_exit(&self) -> bool {
         let state = self.state.lock();
         state.has_failed || state.is_damaged

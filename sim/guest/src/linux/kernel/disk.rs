@@ -8,7 +8,10 @@ use std::{
 
 use detcd_disk::Mark;
 
-use super::{Kernel, thread::OnSignal};
+use super::{
+    Kernel,
+    thread::{OnSignal, Syncing},
+};
 use crate::{
     Admission, DiskOp, DiskOpKind,
     linux::{
@@ -18,22 +21,6 @@ use crate::{
         fs::{Contents, Entry, Inode},
     },
 };
-
-/// What a call has done on the disk before it waited.
-#[derive(Default)]
-pub struct DiskProgress {
-    announced: Option<DiskOpKind>,
-    sync: Option<Syncing>,
-    /// The result of a write that has only its sync left.
-    pub written: Option<usize>,
-}
-
-#[derive(Clone, Copy)]
-struct Syncing {
-    /// `None` unless a regular file is synced.
-    mark: Option<Mark>,
-    end: Deadline,
-}
 
 impl Kernel {
     /// Lets the simulator see an operation, and calls `perform` unless the operation has to wait or fails. Without a

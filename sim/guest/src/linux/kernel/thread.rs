@@ -1,11 +1,13 @@
 //! A thread, the system call at which it is stopped, and how that call waits.
 use std::rc::Rc;
 
+use detcd_disk::Mark;
+
 use super::{
     Kernel,
-    disk::DiskProgress,
     pending::{Pending, SignalSet},
 };
+use crate::DiskOpKind;
 use crate::linux::{
     abi::{Address, Answer, Fd, Halt, Pid},
     clock::{ClockKind, Deadline},
@@ -56,6 +58,22 @@ pub struct Call {
     /// The process whose lock on a file the call waits for.
     pub lock_holder: Option<Pid>,
     pub disk: DiskProgress,
+}
+
+/// What a call has done on the disk before it waited.
+#[derive(Default)]
+pub struct DiskProgress {
+    pub announced: Option<DiskOpKind>,
+    pub sync: Option<Syncing>,
+    /// The result of a write that has only its sync left.
+    pub written: Option<usize>,
+}
+
+#[derive(Clone, Copy)]
+pub struct Syncing {
+    /// `None` unless a regular file is synced.
+    pub mark: Option<Mark>,
+    pub end: Deadline,
 }
 
 pub struct Wait {
