@@ -10,5 +10,5 @@ if [ ! -d data ]; then
   sync
 fi
 # The lock file of a server that has lost power may be torn, and no other server can be running.
-rm -f data/postmaster.pid /tmp/.s.PGSQL.*
-exec postgres -D data -h '*' "$@"
+rm -f data/postmaster.pid
+exec postgres -D data -h '*' -k '' "$@"
