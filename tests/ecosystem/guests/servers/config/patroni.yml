@@ -12,12 +12,13 @@ bootstrap:
     synchronous_mode: true
     postgresql:
       use_pg_rewind: true
-  initdb: [no-sync, wal-segsize: "1"]
+  # Without checksums, pg_rewind depends on postmaster.opts, which PostgreSQL does not sync.
+  initdb: [data-checksums, wal-segsize: "1"]
 postgresql:
   listen: 0.0.0.0:5432
   data_dir: data
   authentication:
     superuser: { username: postgres }
     replication: { username: replicator }
-  basebackup: [no-sync, checkpoint: fast]
+  basebackup: [checkpoint: fast]
   pg_hba: [host all all all trust, host replication all all trust]
