@@ -168,7 +168,7 @@ const COMPATIBILITY: &[Task] = &[
         name: "known-bugs",
         script: "tests/ecosystem/guests/known_bugs.py",
         summary: "Lets the simulator search for known bugs in etcd, Kubernetes, operators and client libraries",
-        takes: "about 10 min, the first time 25",
+        takes: "about 20 min, the first time 45",
         programs: &["python3", "go", "micromamba"],
         also_needs: &["patch for --fixed"],
     },
