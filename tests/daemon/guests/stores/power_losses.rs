@@ -94,7 +94,7 @@ fn a_power_loss_strikes_right_before_or_after_the_operation_that_it_names() {
 fn a_path_that_matches_nothing_is_answered_with_those_that_the_program_uses() {
     let fault = format!("[[faults]]\n{LOSES_ALL}\nwhen = 'before fsync of *.log'\nduration_ms = 100\n");
     let report = scripts("echo up; mkdir d; : >d/1.log; sync d/1.log", ":", &format!("{CHECK}{fault}")).run();
-    report.expect(2, &["never happened (before fsync of *.log); a made this operation on d/1.log"]);
+    report.expect(2, &["never happened (before fsync of *.log); a made this operation on /, d/1.log"]);
 }
 
 #[test]
