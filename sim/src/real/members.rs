@@ -35,7 +35,9 @@ pub struct Binary {
 
 impl Binary {
     pub fn new(path: PathBuf) -> Binary {
-        let output = Command::new(&path).arg("--help").stdin(Stdio::null()).output();
+        // A wrapper script may ignore its arguments and run on. `timeout` also kills what the script has started.
+        let mut command = Command::new("timeout");
+        let output = command.args(["--signal=KILL", "5"]).arg(&path).arg("--help").stdin(Stdio::null()).output();
         let help = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
         Binary { path, help: String::from_utf8_lossy(&help).into_owned() }
     }
