@@ -434,7 +434,8 @@ mod tests {
     /// Simulates a power loss on the result of `make` with 3,000 seeds, and returns the distinct outcomes.
     fn outcomes(make: impl Fn() -> Content) -> BTreeSet<String> {
         let lose = |seed| {
-            let (mut content, mut rng) = (make(), seeded(seed));
+            let mut content = make();
+            let mut rng = seeded(seed);
             content.lose_power(&mut rng);
             assert!(content.pending.is_empty() && content.durable.len() == content.len());
             letters(&content)

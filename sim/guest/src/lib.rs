@@ -7,8 +7,8 @@
 //!
 //! This makes a cooperating program repeatable. It is not a sandbox.
 //!
-//! Of detcd's crates, this one uses only `detcd-disk`. Its tests are in `tests/daemon/guests`, because they need a
-//! simulator.
+//! This crate depends on no other crate of detcd except `detcd-disk`. Its tests are in `tests/daemon/guests`, because
+//! they need a simulator.
 mod command;
 mod control;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

@@ -232,7 +232,7 @@ impl fmt::Display for PlannedFault {
 }
 
 impl PlannedFault {
-    /// The fault's properties. A fault on a program does nothing to the members, whatever it would do to one of them.
+    /// Returns the fault's properties. If the target is a program, those that concern members are left out.
     pub fn properties(&self) -> Properties {
         let own = self.fault.properties();
         let on_program =

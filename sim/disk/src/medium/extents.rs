@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn agrees_with_a_plain_set() {
-        let (mut rng, mut extents, mut plain) = (seeded(1), Extents::default(), BTreeSet::new());
+        let mut rng = seeded(1);
+        let mut extents = Extents::default();
+        let mut plain = BTreeSet::new();
         for _ in 0..5_000 {
             let start = rng.next_u64() % 40;
             let range = start..start + rng.next_u64() % 12;

@@ -81,7 +81,9 @@ mod tests {
 
     #[test]
     fn agrees_with_a_plain_vector() {
-        let (mut rng, mut sparse, mut plain) = (seeded(1), Sparse::default(), Vec::new());
+        let mut rng = seeded(1);
+        let mut sparse = Sparse::default();
+        let mut plain = Vec::new();
         for _ in 0..2_000 {
             let (offset, len) = ((rng.next_u64() % 20_000) as usize, (rng.next_u64() % 9_000) as usize);
             match rng.next_u64() % 4 {

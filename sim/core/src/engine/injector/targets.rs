@@ -132,10 +132,10 @@ impl Injector {
     fn candidates(&self, planned: &PlannedFault) -> Candidates {
         let Context { cluster, recorder, state, .. } = &*self.context;
         let moving = if planned.properties().moves_members { state.lock().moving.clone() } else { BTreeSet::new() };
-        let (leader, all) = (recorder.leader(), cluster.numbers().filter(|number| !moving.contains(number)));
+        let all = cluster.numbers().filter(|number| !moving.contains(number));
         let (running, idle): (Vec<_>, Vec<_>) = all.partition(|number| self.context.works(*number));
         Candidates {
-            leader,
+            leader: recorder.leader(),
             learners: running.iter().copied().filter(|number| recorder.is_learner(*number)).collect(),
             running,
             spares: idle.into_iter().filter(|number| number.0 > self.context.initial_members).collect(),
