@@ -429,7 +429,7 @@ async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<No
     let mut timeouts = 0;
     loop {
         host.clock.sleep(Duration::from_millis(election_ms)).await;
-        timeouts = if handle.status().leader == MemberId(0) { timeouts + 1 } else { 0 };
+        timeouts = if handle.status().leader.is_none() { timeouts + 1 } else { 0 };
         if timeouts == 3 {
             lost.notify_waiters();
         }

@@ -116,7 +116,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "reach",
         script: "xtask/scripts/reach",
-        summary: "Lists the server code that no simulated run reaches (coverage)",
+        summary: "Lists the server code that simulated runs seldom reach (coverage)",
         takes: "11 min",
         programs: &["python3"],
         also_needs: &["rustup's llvm-tools"],

@@ -1,7 +1,10 @@
 //! Newtypes for numbers, so that the compiler catches swapped integers.
 use std::fmt;
 
-use crate::{image, image::image_by};
+use crate::{
+    image,
+    image::{Image, ImageError, Reader, Writer, image_by},
+};
 
 macro_rules! number {
     ($($(#[$doc:meta])+ $name:ident($inner:ty);)*) => {$(
@@ -51,9 +54,21 @@ number! {
     Millis(u64);
 }
 
-/// The id of a member. 0 means "no member". It is printed in hexadecimal, as in etcd.
+/// The id of a member. It is printed in hexadecimal, as in etcd. No member has the id 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MemberId(pub u64);
+
+impl MemberId {
+    /// Reads a number of raft-rs, of etcd's files or of its messages, where 0 stands for "no member".
+    pub fn unless_zero(number: u64) -> Option<MemberId> {
+        (number != 0).then_some(MemberId(number))
+    }
+
+    /// The inverse of [`MemberId::unless_zero`].
+    pub fn or_zero(member: Option<MemberId>) -> u64 {
+        member.map_or(0, |member| member.0)
+    }
+}
 
 /// The id of a cluster. It is chosen when the cluster is bootstrapped. It is printed in hexadecimal, as in etcd.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -64,7 +79,24 @@ pub struct ClusterId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Digest(pub u64);
 
-image!(MemberId(id));
+impl Image for MemberId {
+    fn save(&self, out: &mut Writer<'_>) {
+        out.number(self.0);
+    }
+
+    fn load(bytes: &mut Reader<'_>) -> Result<MemberId, ImageError> {
+        bytes.number().map(MemberId)
+    }
+
+    fn save_optional(member: Option<&MemberId>, out: &mut Writer<'_>) {
+        out.number(MemberId::or_zero(member.copied()));
+    }
+
+    fn load_optional(bytes: &mut Reader<'_>) -> Result<Option<MemberId>, ImageError> {
+        bytes.number().map(MemberId::unless_zero)
+    }
+}
+
 // A masked image omits digests, because a digest could confirm a guess of a value.
 image_by!(for Digest, |digest, out| out.number(if out.mask().is_some() { 0 } else { digest.0 }), |bytes| {
     bytes.number().map(Digest)

@@ -27,15 +27,15 @@ impl Api {
         There: Future<Output = Result<T, Option<RequestError>>>,
     {
         loop {
-            if [self.overview.member, MemberId(0)].contains(&self.overview.status().leader) {
+            if self.overview.status().leader.is_none_or(|leader| leader == self.overview.member) {
                 match deadline.limit(pin!(here()), RequestError::Timeout).await {
                     Err(RequestError::NotLeader) => {}
                     answer => return answer,
                 }
             }
-            let (id, membership) = (self.overview.status().leader, self.overview.membership());
-            if let Some(member) = membership.get(id) {
-                match there(Leader { id, urls: member.peer_urls.clone() }, deadline.time_left()).await {
+            let membership = self.overview.membership();
+            if let Some(member) = self.overview.status().leader.and_then(|leader| membership.get(leader)) {
+                match there(Leader { id: member.id, urls: member.peer_urls.clone() }, deadline.time_left()).await {
                     // Another member may lead by now.
                     Err(None) => {}
                     Err(Some(error)) => return Err(error),
@@ -44,7 +44,7 @@ impl Api {
             }
             self.host.clock.sleep(RETRY).await;
             if deadline.time_left().is_zero() {
-                let has_leader = self.overview.status().leader.0 != 0;
+                let has_leader = self.overview.status().leader.is_some();
                 return Err(if has_leader { RequestError::Timeout } else { RequestError::NoLeader });
             }
         }
@@ -52,7 +52,7 @@ impl Api {
 
     /// Waits until this member knows of a newer leader than `leader`.
     pub async fn another_leads(&self, leader: MemberId) {
-        while [leader, MemberId(0)].contains(&self.overview.status().leader) {
+        while self.overview.status().leader.is_none_or(|known| known == leader) {
             self.host.clock.sleep(CHECK).await;
         }
     }

@@ -239,12 +239,12 @@ impl Api {
 
     /// Rejects the request if its client requires a leader and this member knows none.
     async fn check_leader(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        if !Api::requires_leader(metadata) || self.overview.status().leader.0 != 0 {
+        if !Api::requires_leader(metadata) || self.overview.status().leader.is_some() {
             return Ok(());
         }
         // This rare future is boxed, because it would otherwise enlarge the future of every request.
         Box::pin(self.first_leader()).await;
-        if self.overview.status().leader.0 == 0 { Err(status::status(RequestError::NoLeader)) } else { Ok(()) }
+        if self.overview.status().leader.is_none() { Err(status::status(RequestError::NoLeader)) } else { Ok(()) }
     }
 
     /// Waits until this member has learned of a leader for the first time since it started. etcd does not serve clients

@@ -9,6 +9,7 @@
 //!
 //! This module may use `error`, `long_work`, `metrics`, `peers`, `runtime`, `shared` and `storage`.
 pub mod flight_recorder;
+mod step;
 mod views;
 
 use std::{
@@ -21,14 +22,15 @@ use std::{
 };
 
 use detcd_core::{
-    event::NodeEvent,
+    event::{MessageKind, NodeEvent},
     rare::{self, Rare},
-    replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Replica, Snapshot, Status, Work},
-    state_machine::{StateMachine, auth::Auth, membership::Membership},
+    replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Snapshot, Work},
+    state_machine::{auth::Auth, membership::Membership},
     types::{Millis, PersistId, StreamId, Ticket},
 };
 use tokio::sync::oneshot;
 
+pub use self::step::Step;
 use self::views::Views;
 use crate::{
     error::{ExitReason, Failure},
@@ -59,41 +61,6 @@ const WATCH_COUNT_MS: u64 = 1_000;
 
 /// The time that a removed member keeps running, so that its last answers reach the clients before the process ends.
 const ANSWER_GRACE: Duration = Duration::from_millis(100);
-
-/// A [`Replica`], or a wrapper that a test puts around one to inject a bug.
-pub trait Step: Send + 'static {
-    fn step(&mut self, input: Input, out: &mut Vec<Output>);
-    fn state_machine(&self) -> &StateMachine;
-    fn status(&self) -> Status;
-    /// See [`Replica::unfinished`].
-    fn unfinished(&self) -> Option<Work>;
-    /// See [`Replica::slow_watches`]. Only metrics read it, so a stand-in without watches may leave it out.
-    fn slow_watches(&self) -> usize {
-        0
-    }
-}
-
-impl Step for Replica {
-    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
-        Replica::step(self, input, out);
-    }
-
-    fn state_machine(&self) -> &StateMachine {
-        Replica::state_machine(self)
-    }
-
-    fn status(&self) -> Status {
-        Replica::status(self)
-    }
-
-    fn unfinished(&self) -> Option<Work> {
-        Replica::unfinished(self)
-    }
-
-    fn slow_watches(&self) -> usize {
-        Replica::slow_watches(self)
-    }
-}
 
 enum Waiter {
     Proposal(oneshot::Sender<Answer>),
@@ -204,6 +171,7 @@ impl Driver {
             }
         }
         if is_rest || !self.inputs.is_empty() {
+            rare::reached(Rare::InputsSliced);
             poll_again::after_io(cx);
         }
         self.inbox_empty(cx);
@@ -352,7 +320,7 @@ impl Driver {
                 Output::Note(event) => self.note(event),
                 Output::Send(message) => {
                     self.note(message.sent());
-                    if message.kind() == "heartbeat" {
+                    if message.kind() == MessageKind::Heartbeat {
                         self.metrics.heartbeat_sent(message.to(), message.term(), self.host.clock.now());
                     }
                     self.peers.send(&message, || self.replica.status().term);

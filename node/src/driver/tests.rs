@@ -6,8 +6,11 @@ use detcd_core::{
     format::wal::{HardState, Metadata},
     limits::CHECKPOINT_BACKLOG_MAX,
     proto::raftpb::{self, MessageType},
-    replica::Recovered,
-    state_machine::membership::{ConfChange, Member},
+    replica::{Recovered, Status},
+    state_machine::{
+        StateMachine,
+        membership::{ConfChange, Member},
+    },
     types::{ClusterId, Index, MemberId, Term, TraceId},
 };
 use prost::Message as _;
@@ -34,7 +37,7 @@ impl Step for Stub {
     fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Unreachable(_) => {
-                let hard_state = Some(HardState { term: Term(1), vote: MemberId(1), commit: Index(1) });
+                let hard_state = Some(HardState { term: Term(1), vote: Some(MemberId(1)), commit: Index(1) });
                 let (id, entries) = (PersistId(1), Vec::new());
                 out.push(Output::Persist(Persist { id, hard_state, entries, snapshot: None, sync: true }));
             }

@@ -245,7 +245,7 @@ impl Gate {
     /// since its start, has never seen a user, and knows of no leader other than itself. An operator who has lost the
     /// quorum then gets the change's real error at once.
     fn decides_for_root(&self) -> bool {
-        let has_other_leader = ![MemberId(0), self.handle.member].contains(&self.handle.status().leader);
+        let has_other_leader = self.handle.status().leader.is_some_and(|leader| leader != self.handle.member);
         !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
     }
 

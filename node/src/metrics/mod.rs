@@ -174,9 +174,8 @@ impl Metrics {
         match event {
             NodeEvent::RoleChanged { role, leader, .. } => {
                 self.is_leader.store(u64::from(*role == Role::Leader), Relaxed);
-                let known = *leader != MemberId(0);
-                self.has_leader.store(u64::from(known), Relaxed);
-                if known && self.leader.swap(leader.0, Relaxed) != leader.0 {
+                self.has_leader.store(u64::from(leader.is_some()), Relaxed);
+                if leader.is_some_and(|leader| self.leader.swap(leader.0, Relaxed) != leader.0) {
                     self.leader_changes.fetch_add(1, Relaxed);
                 }
             }

@@ -36,7 +36,7 @@ use std::{
 
 use detcd_core::{
     consensus::Message,
-    event::NodeEvent,
+    event::{MessageKind, NodeEvent},
     limits::REMOTES_MAX,
     rare::{self, Rare},
     replica::{self, Snapshot},
@@ -377,7 +377,7 @@ impl Peers {
         }
         let bytes: usize = self.proposals.iter().map(|waiting| waiting.message.data_bytes()).sum();
         let has_room = self.proposals.len() < PROPOSALS_MAX && bytes < self.context.handle.limits.peer_queue_bytes_max;
-        if message.kind() == "propose" && has_room {
+        if message.kind() == MessageKind::Propose && has_room {
             let (message, ticks_left) = (message.clone(), self.silence_ticks);
             self.proposals.push(WaitingProposal { message, term: term(), ticks_left });
             return;

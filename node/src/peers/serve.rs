@@ -24,7 +24,7 @@ use detcd_core::{
     error::RequestError,
     limits::{PEER_READ_BUFFER_BYTES, REQUEST_HEAD_TIMEOUT_MS},
     state_machine::membership::{ConfChange, Membership},
-    types::{ClusterId, MemberId, TraceId},
+    types::{MemberId, TraceId},
 };
 use futures::future::{Either, join_all, select};
 use http::{
@@ -349,7 +349,7 @@ fn receiver(context: &Context, request: &Request<Incoming>) -> Result<Arc<Peer>,
     check_cluster(context, headers)?;
     let from = MemberId(u64::from_str_radix(from, 16).map_err(|_| not_found())?);
     let peer = sender(context, headers, from)?;
-    if hex(headers, "X-Raft-To").map(MemberId) != Some(context.member) {
+    if !has(headers, "X-Raft-To", context.member) {
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch\n".into()));
     }
     check_sender(context, headers, &peer)?;
@@ -398,8 +398,13 @@ fn check_cluster(context: &Context, headers: &HeaderMap) -> Result<(), Rejection
 }
 
 fn check_cluster_id(context: &Context, headers: &HeaderMap) -> Result<(), Rejection> {
-    let fits = hex(headers, "X-Etcd-Cluster-ID").map(ClusterId) == Some(context.cluster);
+    let fits = has(headers, "X-Etcd-Cluster-ID", context.cluster);
     if fits { Ok(()) } else { Err((StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".into())) }
+}
+
+/// Whether a header has exactly this id. Like etcd, this compares the texts and not the numbers.
+fn has(headers: &HeaderMap, name: &str, id: impl ToString) -> bool {
+    headers.get(name).is_some_and(|value| *value == id.to_string())
 }
 
 /// Checks that each side has at least the version that the other side demands, as etcd's `checkVersionCompatibility`

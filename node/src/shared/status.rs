@@ -120,7 +120,7 @@ impl Overview {
     }
 
     pub(crate) fn publish(&self, status: Status, state: &StateMachine) {
-        if status.leader != MemberId(0) {
+        if status.leader.is_some() {
             self.shared.has_known_leader.store(true, Ordering::Relaxed);
         }
         // Publish only if the status has changed. The status includes the applied index, and the other published fields

@@ -299,7 +299,7 @@ pub fn handle() -> Handle {
     let (term, none) = (Term(1), Index(0));
     let status = Status {
         term,
-        leader: MemberId(0),
+        leader: None,
         committed: none,
         applied: none,
         revision: Revision(1),

@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 use detcd_core::{
     format::wal::{HardState, Metadata},
     replica::Persist,
-    types::{Index, MemberId, PersistId},
+    types::{Index, PersistId},
 };
 
 use super::{
@@ -126,7 +126,7 @@ impl RepairTarget {
         }
         wal.rewrite_tail().await?;
         download.keep(&self.snapshots).await.map_err(|error| failed("write to", self.snapshots.dir(), error))?;
-        let vote = if term > old.term { MemberId(0) } else { old.vote };
+        let vote = if term > old.term { None } else { old.vote };
         let hard_state = Some(HardState { term: term.max(old.term), vote, commit: index.max(old.commit) });
         let snapshot = Some(record).filter(|_| !is_in_log);
         let batch = Persist { id: PersistId(0), hard_state, entries: Vec::new(), snapshot, sync: true };

@@ -24,7 +24,7 @@ pub async fn keep_up_to_date(host: Host, handle: Handle) {
     let own: MinorVersion = CLUSTER_VERSION.parse().expect("our own version is valid");
     loop {
         host.clock.sleep(CHECK_INTERVAL).await;
-        if handle.status().leader != handle.member {
+        if handle.status().leader != Some(handle.member) {
             continue;
         }
         let present = handle.cluster_version().and_then(|version| version.parse().ok());

@@ -25,7 +25,7 @@ pub async fn run(host: Host, handle: Handle, retention: Retention) {
         // Every member takes samples, so that a new leader knows the old revisions.
         let status = handle.status();
         let Some(revision) = schedule.sample(host.clock.now(), status.revision) else { continue };
-        if status.leader != handle.member {
+        if status.leader != Some(handle.member) {
             continue;
         }
         let answer = handle.propose(Command::Compact { revision }, TraceId(0)).await;

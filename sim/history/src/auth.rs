@@ -51,6 +51,17 @@ pub struct Token {
     pub user: Text,
     /// The [`OpId`](super::OpId) of the login. If no such call has returned a token, the token is forged.
     pub login: u64,
+    /// If set, the call carries a near miss of the token instead: a text that differs only slightly from it, and that
+    /// no member may accept. The number chooses the difference.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub near_miss: Option<u32>,
+}
+
+impl Token {
+    /// The token that this login has returned.
+    pub fn new(user: Text, login: u64) -> Token {
+        Token { user, login, near_miss: None }
+    }
 }
 
 /// An authenticated user, and the auth revision at which the user was authenticated.

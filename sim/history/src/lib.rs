@@ -4,6 +4,7 @@
 //! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. This crate defines
 //! its own request and response types instead of using the node's, so that a checker does not depend on the code that
 //! it checks. The only types of the node that a checker can use are those that [`node`] re-exports.
+mod answer;
 mod auth;
 mod change;
 mod concurrency;
@@ -15,6 +16,7 @@ pub mod node;
 pub mod outcome;
 mod program;
 mod request;
+mod tables;
 mod watch;
 
 use std::{fmt, sync::Arc};
@@ -22,6 +24,7 @@ use std::{fmt, sync::Arc};
 use detcd_core::event::NodeEvent;
 
 pub use self::{
+    answer::{Answer, Body, NO_ANSWER, NO_CONNECTION, OperationAnswer, Outcome, WAITED_ENOUGH, is_broken_connection},
     auth::{Auth, Identity, Permission, ROOT, Token},
     change::{Change, ChangeKind, Fields, family_of, without_random_words},
     concurrency::{Concurrency, Contender},
@@ -33,6 +36,7 @@ pub use self::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
         TimeToLive, Txn,
     },
+    tables::{LeaseRow, MemberRow, MemberTable, Tables, UserTable},
     watch::{Watch, Watched, WatchedEvent, WatcherId},
 };
 
@@ -118,154 +122,6 @@ impl Content {
         let hash =
             bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
         self.0 = self.0.wrapping_add(hash ^ hash >> 29);
-    }
-}
-
-/// A successful response: the id of the member that responded, its store's revision, its term, and the result. Fields
-/// that the response lacks are 0.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
-    pub member: u64,
-    pub revision: i64,
-    pub term: u64,
-    pub body: Body,
-}
-
-/// The result in a successful response. Lists that etcd returns in no particular order are sorted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Body {
-    Put {
-        previous: Option<KeyValue>,
-    },
-    Range {
-        kvs: Vec<KeyValue>,
-        count: i64,
-        more: bool,
-    },
-    Delete {
-        deleted: i64,
-        previous: Vec<KeyValue>,
-    },
-    /// `responses` has the answers to the operations that were executed.
-    Txn {
-        succeeded: bool,
-        responses: Vec<OperationAnswer>,
-    },
-    Grant {
-        lease: i64,
-        ttl: i64,
-    },
-    Revoke,
-    Compact,
-    /// The answer to a lease renewal. `ttl` is 0 if there is no such lease.
-    Renew {
-        ttl: i64,
-    },
-    /// `granted` is the lease's full TTL and `left` its remaining TTL, both in seconds. If there is no such lease, they
-    /// are 0 and -1.
-    TimeToLive {
-        granted: i64,
-        left: i64,
-        keys: Vec<Text>,
-    },
-    Leases(Vec<i64>),
-    /// The client holds the lock.
-    Lock {
-        key: Text,
-    },
-    /// The client has won the election.
-    Campaign {
-        contender: Contender,
-        key: Text,
-        created: i64,
-    },
-    Leader(KeyValue),
-    /// The responses to `Observe`. Each is a pair of the revision in its header and the leader's key.
-    Observed(Vec<(i64, KeyValue)>),
-    Status {
-        raft: RaftStatus,
-        is_learner: bool,
-        errors: Vec<String>,
-    },
-    Members {
-        voters: Vec<u64>,
-        learners: Vec<u64>,
-    },
-    Alarms(Vec<Alarm>),
-    HashKv {
-        hash: u32,
-        compacted: i64,
-        revision: i64,
-    },
-    /// The content of a backup. `leases` has one `(id, TTL)` per lease.
-    Snapshot {
-        revision: i64,
-        content: Content,
-        leases: Vec<(i64, i64)>,
-        alarms: Vec<Alarm>,
-    },
-    Page {
-        status: u16,
-        lines: Vec<String>,
-    },
-    AuthStatus {
-        is_enabled: bool,
-        revision: u64,
-    },
-    /// The answer to a login.
-    Token(Text),
-    /// The names of users or roles.
-    Names(Vec<Text>),
-    Permissions(Vec<Permission>),
-    /// A successful response with no result to check.
-    Done,
-    /// A response that no correct member would send. The string says what is wrong with it.
-    Malformed(String),
-}
-
-impl Body {
-    pub fn page(status: u16, text: &str) -> Body {
-        let mut lines: Vec<_> = text.trim_end().lines().map(str::to_owned).collect();
-        lines.sort();
-        Body::Page { status, lines }
-    }
-}
-
-/// The answer to one operation of a transaction, with the revision of the store after it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationAnswer {
-    pub revision: i64,
-    pub body: Body,
-}
-
-/// The error that a client records when it stops waiting for the answer to a call.
-pub const NO_ANSWER: &str = "no answer in time";
-/// The prefix of the error that a call gets when its client stops waiting for a lock or an election.
-pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
-/// The prefix of the error of a call that was not sent, because the client could not connect.
-pub const NO_CONNECTION: &str = "no connection";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    Ok(Answer),
-    /// The request certainly never takes effect: it was rejected before it was proposed, or when it was applied.
-    Failed(String),
-    /// The request may have taken effect, or may still do so, because the call timed out or the connection broke.
-    Unknown(String),
-}
-
-/// Whether this is an error that a client reports for calls over a broken connection.
-pub fn is_broken_connection(error: &str) -> bool {
-    ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
-}
-
-impl Outcome {
-    /// Returns the error if the call failed or has an unknown outcome.
-    pub fn trouble(&self) -> Option<&str> {
-        match self {
-            Outcome::Ok(_) => None,
-            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
-        }
     }
 }
 
@@ -370,10 +226,20 @@ pub enum Event {
         asked_at: Nanos,
         told: LeaseAnswer,
     },
+    /// A request has left the member that got it: the member has forwarded it, or has begun to write it to its log.
+    /// From now on the member cannot keep it from taking effect.
+    PassedOn {
+        node: NodeNumber,
+        request: u64,
+    },
     /// A member has checked a conf change, and accepts it. It believes the members in `connected` to be connected.
     Accepted {
         node: NodeNumber,
+        /// The id of the request in the log.
+        request: u64,
         change: OperatorRequest,
+        /// The id of the member that the change adds, or is about.
+        member: u64,
         connected: Box<[u64]>,
     },
     /// A member adds an item to a queue that is already longer than at any time since the member started. `waiting` is
@@ -387,6 +253,10 @@ pub enum Event {
     Started {
         node: NodeNumber,
         member: u64,
+    },
+    /// A node's process gets SIGTERM.
+    AskedToStop {
+        node: NodeNumber,
     },
     /// A node's process was killed, possibly by a power loss.
     Killed {
@@ -433,6 +303,13 @@ pub enum Event {
         revision: i64,
         compacted: i64,
         content: Content,
+    },
+    /// A node's state after the entry at `index`, apart from the versions of its keys. It is recorded at the start, and
+    /// after each step in which the node has applied entries or installed a snapshot.
+    Tables {
+        node: NodeNumber,
+        index: u64,
+        tables: Tables,
     },
     /// An operator asks `node` for a conf change or for a leader transfer.
     OperatorCall {
@@ -530,7 +407,10 @@ impl Event {
             Event::ProgressAsked { .. } => "progress_asked",
             Event::LeaseAnswer { .. } => "lease_told",
             Event::Queued { .. } => "queued",
+            Event::PassedOn { .. } => "passed_on",
             Event::Accepted { .. } => "accepted",
+            Event::AskedToStop { .. } => "asked_to_stop",
+            Event::Tables { .. } => "tables",
             Event::WrongDirectory { .. } => "wrong_directory",
             Event::Drift { .. } => "drift",
             Event::Started { .. } => "started",
@@ -556,12 +436,14 @@ impl Event {
         }
     }
 
-    /// Whether a member sends or receives a heartbeat, or the response to one.
-    pub fn is_heartbeat(&self) -> bool {
+    /// Whether the event is so frequent, and tells so little, that short reports leave it out: a heartbeat, the
+    /// response to one, or a member's tables.
+    pub fn is_routine(&self) -> bool {
         match self {
             Event::Node { event: NodeEvent::Sent { kind, .. } | NodeEvent::Received { kind, .. }, .. } => {
-                kind.starts_with("heartbeat")
+                kind.is_about_heartbeat()
             }
+            Event::Tables { .. } => true,
             _ => false,
         }
     }

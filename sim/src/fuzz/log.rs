@@ -50,7 +50,7 @@ fn segment(count: usize) -> Vec<u8> {
     let conf_state = Some(members().membership.conf_state());
     writer.snapshot(&mut bytes, &WalSnapshot { index: Index(2), term: Term(1), conf_state });
     requests::entries()[..count].iter().for_each(|entry| writer.entry(&mut bytes, entry));
-    writer.state(&mut bytes, HardState { term: Term(2), vote: MemberId(2), commit: Index(2 + count as u64) });
+    writer.state(&mut bytes, HardState { term: Term(2), vote: Some(MemberId(2)), commit: Index(2 + count as u64) });
     bytes
 }
 

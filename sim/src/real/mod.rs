@@ -195,7 +195,7 @@ async fn follow_role(node: NodeNumber, net: Arc<dyn Net>, machines: Arc<Mutex<dy
                     ..
                 }) => {
                     let role = if leader == Some(member) { Role::Leader } else { Role::Follower };
-                    Some(NodeEvent::RoleChanged { role, term: Term(term), leader: MemberId(leader.unwrap_or(0)) })
+                    Some(NodeEvent::RoleChanged { role, term: Term(term), leader: Some(MemberId(leader.unwrap_or(0))) })
                 }
                 _ => None,
             }

@@ -4,7 +4,10 @@
 //! sent.
 use std::{collections::BTreeMap, time::Duration};
 
-use detcd_core::{event::NodeEvent, flight::Cause};
+use detcd_core::{
+    event::{MessageKind, NodeEvent},
+    flight::Cause,
+};
 use detcd_history::{Event, ExitKind, Nanos, NodeNumber, Stamped};
 use detcd_oracle::describe;
 use detcd_sim_core::monitor::from_command;
@@ -73,7 +76,9 @@ fn delays(members: &[Member]) -> Vec<Delay> {
                 NodeEvent::Received { from, kind, term, index, .. } => ((from, member.config.id, kind, term, index), 1),
                 _ => continue,
             };
-            if ["append", "append_response", "vote", "vote_response"].contains(&message.2) {
+            if [MessageKind::Append, MessageKind::AppendResponse, MessageKind::Vote, MessageKind::VoteResponse]
+                .contains(&message.2)
+            {
                 messages.entry(message).or_default()[side].push((place, at.as_micros() as i64));
             }
         }

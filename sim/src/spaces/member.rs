@@ -3,7 +3,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use detcd_core::{
     consensus::Message,
-    event::{NodeEvent, Role},
+    event::{MessageKind, NodeEvent, Role},
     image::{self, Reader},
     limits::{self, Limits},
     replica::{Config, Input, Output, Peers, Proposal, Recovered, Replica, bootstrap_log},
@@ -189,11 +189,15 @@ impl Running {
         message.encode(&mut bytes);
         self.iterate(Input::Message(message.clone()))?;
         let is_transfer = bytes.windows(TRANSFER.len()).any(|part| part == TRANSFER);
-        let grants = |sent: &Message| sent.kind() == "pre_vote_response" && !sent.rejects();
+        let grants = |sent: &Message| sent.kind() == MessageKind::PreVoteResponse && !sent.rejects();
         let gives_way = self.replica.status().term > before.term || self.effects.sent.iter().any(grants);
-        let is_for_later_term = message.kind().ends_with("vote") && message.term() > before.term;
-        if is_for_later_term && !is_transfer && before.leader != MemberId(0) && gives_way {
-            return Err(format!("supports n{} while the lease of its leader n{} lasts", message.from(), before.leader));
+        let is_for_later_term = message.kind().asks_for_vote() && message.term() > before.term;
+        if is_for_later_term
+            && !is_transfer
+            && gives_way
+            && let Some(leader) = before.leader
+        {
+            return Err(format!("supports n{} while the lease of its leader n{} lasts", message.from(), leader));
         }
         Ok(())
     }
@@ -286,7 +290,7 @@ impl Running {
             }
             Output::Note(NodeEvent::Applied { index, term, digest, .. }) => {
                 self.effects.facts.push(Fact::Applied { index, digest });
-                if status.leader == id {
+                if status.leader == Some(id) {
                     let voters = [voters_before.to_vec(), self.voters()];
                     self.effects.facts.push(Fact::Committed { index, entry_term: term, term: status.term, voters });
                 }
@@ -303,16 +307,20 @@ impl Running {
     fn send(&mut self, message: Message) -> Result<(), String> {
         let (kind, term, durable) = (message.kind(), message.term(), &self.member.disk.durable);
         let candidate = match kind {
-            "vote" => Some(self.id()),
-            "vote_response" if !message.rejects() => Some(message.to()),
+            MessageKind::Vote => Some(self.id()),
+            MessageKind::VoteResponse if !message.rejects() => Some(message.to()),
             _ => None,
         };
         let state = durable.hard_state;
-        let lacks_vote = candidate.is_some_and(|candidate| state.term == term && state.vote != candidate);
-        if !kind.starts_with("pre_vote") && (state.term < term || lacks_vote) {
+        let lacks_vote = candidate.is_some_and(|candidate| state.term == term && state.vote != Some(candidate));
+        if !kind.is_about_pre_vote() && (state.term < term || lacks_vote) {
             return Err(format!("sends {kind} of term {term} before its term and its vote are on its disk"));
         }
-        if kind == "append_response" && !message.rejects() && state.term == term && message.index() > durable.last() {
+        if kind == MessageKind::AppendResponse
+            && !message.rejects()
+            && state.term == term
+            && message.index() > durable.last()
+        {
             return Err(format!("accepts entry {} before it is on its disk", message.index()));
         }
         self.effects.facts.extend(candidate.map(|candidate| Fact::Voted { term, voter: message.from(), candidate }));

@@ -20,7 +20,7 @@ use std::{
     rc::Rc,
 };
 
-use detcd_core::{consensus::Message, image, types::Index};
+use detcd_core::{consensus::Message, event::MessageKind, image, types::Index};
 use detcd_sim_core::{engine::batch_disk::Survivors, injected_bugs::InjectedBug};
 
 use super::{
@@ -74,7 +74,7 @@ impl Item {
     /// Returns whether this message is delivered at most once. The core's contract forbids repeating a proposal, and
     /// each repeated request for a read index would be a new state.
     fn arrives_once(&self) -> bool {
-        matches!(self, Item::Message(message) if ["propose", "read_index"].contains(&message.kind()))
+        matches!(self, Item::Message(message) if [MessageKind::Propose, MessageKind::ReadIndex].contains(&message.kind()))
     }
 }
 

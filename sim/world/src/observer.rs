@@ -14,6 +14,9 @@ pub trait WorldObserver: NetObserver + DiskObserver {
     /// A process starts on this machine, as the member with this id.
     fn process_started(&self, _node: NodeNumber, _member: u64) {}
 
+    /// A process gets SIGTERM.
+    fn process_asked_to_stop(&self, _node: NodeNumber) {}
+
     /// A process was killed, possibly by a power loss.
     fn process_killed(&self, _node: NodeNumber, _power_loss: bool) {}
 

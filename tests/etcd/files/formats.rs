@@ -303,7 +303,7 @@ pub fn write_data_directory(path: &Path, state_machine: &StateMachine, entries: 
         commit += 1;
         writer.entry(&mut log, &Entry { term: term.0, index: commit, data, ..Entry::default() });
     }
-    writer.state(&mut log, HardState { term, vote: member, commit: Index(commit) });
+    writer.state(&mut log, HardState { term, vote: Some(member), commit: Index(commit) });
     fs::write(wal_dir.join(wal::segment_name(0, Index(0))), log).expect("the log");
 }
 

@@ -137,7 +137,7 @@ pub fn hash_snapshot(state_machine: &StateMachine) -> u64 {
 }
 
 pub fn hard_state(term: u64, commit: u64) -> HardState {
-    HardState { term: Term(term), vote: MemberId(0), commit: Index(commit) }
+    HardState { term: Term(term), vote: None, commit: Index(commit) }
 }
 
 /// Returns a batch that must be durable before the member responds.

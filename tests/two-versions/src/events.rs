@@ -1,5 +1,5 @@
 //! Converts the events of the earlier release to the current types.
-use detcd_core::{event as present_event, types as present_types};
+use detcd_core::{event as present_event, event::MessageKind, types as present_types};
 use released_core::{
     event::{Members, NodeEvent, Role},
     types,
@@ -32,7 +32,7 @@ macro_rules! numbers {
     ($($name:ident)*) => { to_present! { $(types::$name => present_types::$name, |number| present_types::$name(number.0);)* } };
 }
 
-unchanged!(bool, u64, usize, String, &'static str);
+unchanged!(bool, u64, usize, String);
 numbers!(Digest Index LeaseId MemberId PersistId RequestId Revision Term TraceId);
 
 to_present! {
@@ -54,27 +54,49 @@ to_present! {
         |entries| entries.iter().map(|(term, hash)| (term.to_present(), *hash)).collect();
 }
 
+fn optional(member: types::MemberId) -> Option<present_types::MemberId> {
+    present_types::MemberId::unless_zero(member.0)
+}
+
+fn message_kind(name: &str) -> MessageKind {
+    use MessageKind::*;
+    let requests = [Propose, Append, PreVote, Vote, Snapshot, Heartbeat, TimeoutNow, ReadIndex];
+    let responses = [AppendResponse, PreVoteResponse, VoteResponse, HeartbeatResponse, ReadIndexResponse];
+    requests.into_iter().chain(responses).find(|kind| kind.to_string() == name).expect("a correct member has sent it")
+}
+
 macro_rules! events {
-    ($($name:ident($($field:ident)*))*) => {
+    ($($name:ident($($field:ident)* $(; $other:ident = $value:expr)?))*) => {
         to_present! {
             NodeEvent => present_event::NodeEvent, |event| match event {
-                $(NodeEvent::$name { $($field),* } => present_event::NodeEvent::$name { $($field: $field.to_present()),* },)*
+                $(NodeEvent::$name { $($field,)* $($other)? } => {
+                    present_event::NodeEvent::$name { $($field: $field.to_present(),)* $($other: $value)? }
+                })*
+                // The release does not report the number of entries.
+                NodeEvent::Sent { to, kind, term, index, commit, rejects } => present_event::NodeEvent::Sent {
+                    to: to.to_present(),
+                    kind: message_kind(kind),
+                    term: term.to_present(),
+                    index: index.to_present(),
+                    commit: commit.to_present(),
+                    entries: 0,
+                    rejects,
+                },
             };
         }
     };
 }
 
 events! {
-    Recovered(term vote commit before last entries applied revision digest members)
-    RoleChanged(role term leader)
+    Recovered(term commit before last entries applied revision digest members; vote = optional(vote))
+    RoleChanged(role term; leader = optional(leader))
     Proposed(trace request)
     Appended(index term hash)
     ConfChangeAppended(index)
     LogRestarted(index term)
-    PersistStarted(persist term vote commit last snapshot)
+    PersistStarted(persist term commit last snapshot; vote = optional(vote))
     Persisted(persist)
-    Sent(to kind term index commit rejects)
-    Received(from kind term index rejects)
+    Received(from term index rejects; kind = message_kind(kind))
     Committed(index)
     Applied(index term request revision digest)
     LongCommandStarted(index work)

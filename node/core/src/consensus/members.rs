@@ -20,17 +20,36 @@ impl Consensus {
         Some(matched(member.0)? * 100 / own.max(1))
     }
 
-    /// Picks the best voter to transfer leadership to: one that has responded recently and has the most complete log.
+    /// Picks the best voter to transfer leadership to: one that has answered recently and has the most complete log.
+    ///
+    /// raft-rs's own `recent_active` does not tell that. It stays set for up to an election timeout after a member has
+    /// died, and it is cleared for all members at the very moment at which a transfer fails and is tried again.
     pub fn transfer_target(&self) -> Option<MemberId> {
         let raft = &self.raft;
         let voters = raft.prs().conf().voters();
         let others = raft.prs().iter().filter(|(id, _)| **id != raft.id && voters.contains(**id));
         // Break ties by the lowest id, so that the result does not depend on the iteration order of a hash map.
         let fitness = |(id, progress): &(&u64, &raft::Progress)| {
-            let gets_appends = progress.recent_active && progress.state != ProgressState::Snapshot;
-            (gets_appends, progress.matched, std::cmp::Reverse(**id))
+            let answered_at = self.answered_at.as_ref().and_then(|answers| answers.get(id));
+            let is_alive = if self.answered_at.is_some() { answered_at.is_some() } else { progress.recent_active };
+            let gets_appends = is_alive && progress.state != ProgressState::Snapshot;
+            (gets_appends, progress.matched, answered_at, std::cmp::Reverse(**id))
         };
         others.max_by_key(fitness).map(|(id, _)| MemberId(*id))
+    }
+
+    /// Records the time of the message if it is a follower's answer to this leader.
+    pub(super) fn note_answer(&mut self, message: &eraftpb::Message) {
+        let is_answer = matches!(message.msg_type, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
+        if let Some(answers) = self.answered_at.as_mut().filter(|_| is_answer && message.term == self.raft.term) {
+            answers.insert(message.from, self.ticks);
+        }
+    }
+
+    /// Forgets the answers that are older than half an election timeout. Call it once per tick.
+    pub(super) fn forget_old_answers(&mut self) {
+        let oldest = self.ticks.saturating_sub(self.timer.min_timeout() as u64 / 2);
+        self.answered_at.iter_mut().for_each(|answers| answers.retain(|_, tick| *tick >= oldest));
     }
 
     /// Starts a leader transfer, which may fail. Proposals are deferred until it ends.

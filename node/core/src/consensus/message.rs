@@ -7,7 +7,7 @@ use raft::eraftpb::{self, MessageType};
 
 use super::conf_state;
 use crate::{
-    event::NodeEvent,
+    event::{MessageKind, NodeEvent},
     limits::SNAPSHOT_MESSAGE_BYTES_MAX,
     proto::{raftpb, wire},
     state_machine::membership::Configuration,
@@ -71,40 +71,35 @@ impl Message {
             && conf_state::configuration(state) == *configuration
     }
 
-    /// Whether this message forwards proposals to the leader.
-    pub fn is_proposal(&self) -> bool {
-        self.0.msg_type == MessageType::MsgPropose
-    }
-
-    /// The name that events use for this type of message.
-    pub fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> MessageKind {
         match self.0.msg_type {
-            MessageType::MsgHup => "hup",
-            MessageType::MsgBeat => "beat",
-            MessageType::MsgPropose => "propose",
-            MessageType::MsgAppend => "append",
-            MessageType::MsgAppendResponse => "append_response",
-            MessageType::MsgRequestVote => "vote",
-            MessageType::MsgRequestVoteResponse => "vote_response",
-            MessageType::MsgSnapshot => "snapshot",
-            MessageType::MsgHeartbeat => "heartbeat",
-            MessageType::MsgHeartbeatResponse => "heartbeat_response",
-            MessageType::MsgUnreachable => "unreachable",
-            MessageType::MsgSnapStatus => "snapshot_status",
-            MessageType::MsgCheckQuorum => "check_quorum",
-            MessageType::MsgTransferLeader => "transfer_leader",
-            MessageType::MsgTimeoutNow => "timeout_now",
-            MessageType::MsgReadIndex => "read_index",
-            MessageType::MsgReadIndexResp => "read_index_response",
-            MessageType::MsgRequestPreVote => "pre_vote",
-            MessageType::MsgRequestPreVoteResponse => "pre_vote_response",
+            MessageType::MsgPropose => MessageKind::Propose,
+            MessageType::MsgAppend => MessageKind::Append,
+            MessageType::MsgAppendResponse => MessageKind::AppendResponse,
+            MessageType::MsgRequestPreVote => MessageKind::PreVote,
+            MessageType::MsgRequestPreVoteResponse => MessageKind::PreVoteResponse,
+            MessageType::MsgRequestVote => MessageKind::Vote,
+            MessageType::MsgRequestVoteResponse => MessageKind::VoteResponse,
+            MessageType::MsgSnapshot => MessageKind::Snapshot,
+            MessageType::MsgHeartbeat => MessageKind::Heartbeat,
+            MessageType::MsgHeartbeatResponse => MessageKind::HeartbeatResponse,
+            MessageType::MsgTimeoutNow => MessageKind::TimeoutNow,
+            MessageType::MsgReadIndex => MessageKind::ReadIndex,
+            MessageType::MsgReadIndexResp => MessageKind::ReadIndexResponse,
+            MessageType::MsgTransferLeader => MessageKind::TransferLeader,
+            MessageType::MsgHup => MessageKind::Hup,
+            MessageType::MsgBeat => MessageKind::Beat,
+            MessageType::MsgUnreachable => MessageKind::Unreachable,
+            MessageType::MsgSnapStatus => MessageKind::SnapshotStatus,
+            MessageType::MsgCheckQuorum => MessageKind::CheckQuorum,
         }
     }
 
     /// The event that the sender reports for this message.
     pub fn sent(&self) -> NodeEvent {
         let (term, index, commit) = (self.term(), self.index(), self.commit());
-        NodeEvent::Sent { to: self.to(), kind: self.kind(), term, index, commit, rejects: self.rejects() }
+        let entries = self.0.entries.len() as u32;
+        NodeEvent::Sent { to: self.to(), kind: self.kind(), term, index, commit, entries, rejects: self.rejects() }
     }
 
     /// The event that the receiver reports for this message.

@@ -19,6 +19,8 @@
 //! - A message that no correct member sends never reaches raft-rs, which would panic (`validate.rs`).
 //! - A proposal that raft-rs would silently drop is deferred instead, up to a limit (`proposals.rs`).
 //!
+//! `invariants.rs` has the conditions on the state that each step asserts.
+//!
 //! Not here: what an entry does (`state_machine`), and which client waits for it (`replica`).
 //!
 //! This module may use `format`, `state_machine` and the basic types.
@@ -28,19 +30,19 @@ mod appends;
 mod conf_state;
 mod effect;
 mod election;
+mod invariants;
 mod log;
 mod members;
 mod message;
-mod pre_votes;
 mod proposals;
 mod reads;
 mod ready;
 mod validate;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::{
-    Progress, ProgressState, StateRole,
+    ProgressState, StateRole,
     eraftpb::{self, EntryType, MessageType},
 };
 
@@ -138,7 +140,7 @@ pub struct Consensus {
     /// The hard state as last written.
     written_state: HardState,
     /// The term and vote as last written with a sync.
-    written_vote: (Term, MemberId),
+    written_vote: (Term, Option<MemberId>),
     /// The batch that makes `written_vote` durable.
     vote_batch: PersistId,
     /// The batch of disk writes that durably records the latest committed conf change as committed.
@@ -175,6 +177,9 @@ pub struct Consensus {
     /// The index of the entry that removed this member. Reset to `None` once another member has shown that it knows the
     /// removal is committed.
     removal_unconfirmed: Option<Index>,
+    /// The tick at which each follower last answered this leader. `None` only when a flight recording from an earlier
+    /// release is replayed.
+    answered_at: Option<BTreeMap<u64, u64>>,
 }
 
 image!(Consensus {
@@ -207,7 +212,7 @@ image!(Consensus {
     previously_active,
     own_commit,
     removal_unconfirmed,
-});
+} since 5 { answered_at: None });
 
 impl Consensus {
     pub fn new(id: MemberId, timing: &Timing, start: Start) -> Consensus {
@@ -217,7 +222,9 @@ impl Consensus {
         log.append(entries);
         // The state machine may be ahead of the durable commit index. Applied entries are always committed.
         let commit = state.commit.max(applied.0);
-        (log.hard_state.term, log.hard_state.vote, log.hard_state.commit) = (state.term.0, state.vote.0, commit.0);
+        log.hard_state.term = state.term.0;
+        log.hard_state.vote = MemberId::or_zero(state.vote);
+        log.hard_state.commit = commit.0;
         log.conf_state = conf_state::of(&configuration);
         log.applied = (applied.0.0, applied.1.0);
         let raft = Algorithm::new(Settings::new(id, timing.election, timing.pre_vote, &limits), log);
@@ -239,7 +246,7 @@ impl Consensus {
             conf_change_batch: PersistId(0),
             snapshot_batch: None,
             acknowledged: (0, 0),
-            soft_state: SoftState { role: Role::Follower, term: state.term, leader: MemberId(0) },
+            soft_state: SoftState { role: Role::Follower, term: state.term, leader: None },
             pending_events: Vec::new(),
             noted_commit: commit,
             pending_read_index: Vec::new(),
@@ -251,6 +258,7 @@ impl Consensus {
             previously_active: BTreeSet::new(),
             own_commit: commit,
             removal_unconfirmed: removed.then_some(applied.0),
+            answered_at: Some(BTreeMap::new()),
         };
         consensus.update_soft_state();
         consensus
@@ -264,9 +272,12 @@ impl Consensus {
         Term(self.raft.term)
     }
 
-    /// The current leader, or 0 if none is known.
-    pub fn leader(&self) -> MemberId {
-        MemberId(self.raft.leader_id)
+    pub fn leader(&self) -> Option<MemberId> {
+        MemberId::unless_zero(self.raft.leader_id)
+    }
+
+    fn vote(&self) -> Option<MemberId> {
+        MemberId::unless_zero(self.raft.vote)
     }
 
     pub fn committed(&self) -> Index {
@@ -324,13 +335,14 @@ impl Consensus {
     pub fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.ticks += 1;
         self.remember_active_members();
+        self.forget_old_answers();
         if self.snapshot_batch.is_some() {
             // Start no election while a received snapshot is being written, because raft-rs could not read the log.
         } else if self.is_sole_voter() && self.role() != Role::Leader {
             // A sole voter need not wait for an election timeout. But raft-rs panics if it wins an election while some
             // of its entries are not durable.
             if self.log_is_durable() {
-                self.raft.tell(MessageType::MsgHup, MemberId(0));
+                self.raft.tell(MessageType::MsgHup, MemberId(self.raft.id));
             }
         } else {
             self.raft.tick();
@@ -429,6 +441,7 @@ impl Consensus {
             _ => {}
         }
         self.confirm_removal(&message);
+        self.note_answer(&message);
         let (from, commit) = (MemberId(message.from), Index(message.commit));
         if message.msg_type == MessageType::MsgRequestPreVote {
             self.step_pre_vote(message);
@@ -549,7 +562,7 @@ impl Consensus {
     pub fn log(&self) -> (HardState, (Index, Term), Vec<Entry>) {
         let log = self.raft.store();
         let eraftpb::HardState { term, vote, commit, .. } = log.hard_state;
-        let state = HardState { term: Term(term), vote: MemberId(vote), commit: Index(commit) };
+        let state = HardState { term: Term(term), vote: MemberId::unless_zero(vote), commit: Index(commit) };
         let (index, term) = log.before();
         (state, (Index(index), Term(term)), (index + 1..).map_while(|index| log.entry(index)).collect())
     }
@@ -557,34 +570,6 @@ impl Consensus {
     /// Bytes of all entries in memory.
     pub fn log_bytes(&self) -> u64 {
         self.raft.raft_log.store.bytes()
-    }
-
-    /// Compacts the log in memory to `tail_bytes`. A leader keeps up to `tail_bytes_max` if an active follower still
-    /// needs the entries. Returns the index up to which the log was compacted, or `None` if nothing changed.
-    pub(crate) fn compact_log(&mut self, tail_bytes: u64, tail_bytes_max: u64) -> Option<Index> {
-        let raft = &self.raft;
-        let log = &raft.raft_log.store;
-        // Wait until the log exceeds the limit by a quarter, to avoid compacting a few entries in every step.
-        if log.bytes() <= tail_bytes + tail_bytes / 4 {
-            return None;
-        }
-        let last = if raft.state == StateRole::Leader {
-            let is_active = |id, progress: &Progress| progress.recent_active || self.previously_active.contains(id);
-            let active = raft.prs().iter().filter(|(id, progress)| **id != raft.id && is_active(id, progress));
-            let matched = active.map(|(_, progress)| match progress.state {
-                ProgressState::Snapshot => progress.pending_snapshot,
-                _ => progress.matched,
-            });
-            matched.min().unwrap_or(u64::MAX)
-        } else {
-            u64::MAX
-        };
-        // Compact an entry only after raft-rs has been told that it is applied and `make_room` has subtracted its size
-        // from the uncommitted bytes. Until then, raft-rs or `make_room` may still read it.
-        let reported = if self.newly_settled().is_some() { 0 } else { raft.raft_log.applied };
-        let index = log.compactable_to(tail_bytes, last.min(reported));
-        let index = index.max(log.compactable_to(tail_bytes_max, reported));
-        self.raft.mut_store().compact(index).then_some(Index(index))
     }
 }
 

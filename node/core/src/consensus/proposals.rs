@@ -49,8 +49,7 @@ image!(Uncommitted { term, after, bytes });
 impl Consensus {
     /// Whether entries that are proposed now would be appended or forwarded. Otherwise they would be deferred.
     pub fn can_propose(&self) -> bool {
-        let raft = &self.raft;
-        raft.leader_id != 0 && raft.lead_transferee.is_none() && self.has_room_for_proposals()
+        self.leader().is_some() && self.transferee().is_none() && self.has_room_for_proposals()
     }
 
     /// Whether deferred proposals wait for room in this leader's log.
@@ -136,7 +135,7 @@ impl Consensus {
     fn action(&self, batch: &[Entry]) -> Action {
         let raft = &self.raft;
         if self.role() != Role::Leader {
-            return if raft.leader_id == 0 { Action::Defer } else { Action::Forward };
+            return if self.leader().is_none() { Action::Defer } else { Action::Forward };
         }
         if raft.lead_transferee.is_some() || !self.has_room_for_proposals() {
             return Action::Defer;
@@ -166,6 +165,9 @@ impl Consensus {
         let raft = &mut self.raft;
         if is_conf_change(&batch[0]) {
             raft.pending_conf_index = raft.raft_log.last_index() + 1;
+            if removed_member(&batch[0]) == Some(raft.id) {
+                rare::reached(Rare::LeaderRemovesItself);
+            }
         }
         assert!(raft.append_entry(&mut batch), "raft-rs has no limit of its own");
         raft.bcast_append();
@@ -198,7 +200,7 @@ impl Consensus {
     /// Drops deferred proposals if there has been no leader for two election timeouts, so that a request does not take
     /// effect long after its client gave up. Call it once per tick.
     pub(super) fn expire_deferred(&mut self) {
-        self.ticks_without_leader = if self.raft.leader_id == 0 { self.ticks_without_leader + 1 } else { 0 };
+        self.ticks_without_leader = if self.leader().is_none() { self.ticks_without_leader + 1 } else { 0 };
         if self.ticks_without_leader > 2 * self.timer.min_timeout() {
             if !self.deferred.is_empty() {
                 rare::reached(Rare::ProposalDropped);

@@ -24,7 +24,7 @@ use crate::{
 #[derive(Clone)]
 pub(super) struct HeldReady {
     /// The batch that the messages wait for.
-    until: PersistId,
+    pub until: PersistId,
     /// The index of the ready's snapshot, if it has one.
     snapshot: Option<u64>,
     /// The index and term of the ready's last entry, if it has entries.
@@ -37,7 +37,7 @@ image!(HeldReady { until, snapshot, last_entry, messages });
 /// A batch with `sync` that is not durable yet.
 #[derive(Clone)]
 pub(super) struct PendingSync {
-    id: PersistId,
+    pub id: PersistId,
     pub since_tick: u64,
     /// `Consensus::written_bytes` right after this batch.
     written_bytes: u64,
@@ -50,7 +50,7 @@ image!(PendingSync { id, since_tick, written_bytes });
 pub(super) struct SoftState {
     pub role: Role,
     pub term: Term,
-    pub leader: MemberId,
+    pub leader: Option<MemberId>,
 }
 
 image!(SoftState { role, term, leader });
@@ -162,7 +162,7 @@ impl Consensus {
     /// - The messages say that a conf change is committed, and this is not durable yet. A member that learns of its
     ///   removal may be shut down and wiped, so the leader must not forget that the removal was committed.
     fn can_send_before_sync(&self) -> bool {
-        let new_vote = (self.term(), MemberId(self.raft.vote)) != self.written_vote;
+        let new_vote = (self.term(), self.vote()) != self.written_vote;
         let is_durable = self.durable_batch >= self.vote_batch.max(self.conf_change_batch);
         self.role() == Role::Leader && is_durable && !new_vote && !self.commits_conf_change()
     }
@@ -212,8 +212,7 @@ impl Consensus {
             term: Term(metadata.term),
             configuration: configuration(metadata.get_conf_state()),
         });
-        let raft = &self.raft;
-        let state = HardState { term: Term(raft.term), vote: MemberId(raft.vote), commit: self.committed() };
+        let state = HardState { term: self.term(), vote: self.vote(), commit: self.committed() };
         while let Some(at) = self.second_uncommitted_conf_change(&entries) {
             rare::reached(Rare::ConfChangesSplit);
             let rest = entries.split_off(at);

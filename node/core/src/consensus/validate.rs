@@ -4,7 +4,7 @@
 //! and crash it again after each restart.
 use raft::{
     StateRole,
-    eraftpb::{Entry, EntryType, Message, MessageType},
+    eraftpb::{Entry, EntryType, Message, MessageType, SnapshotMetadata},
 };
 
 use super::Consensus;
@@ -17,6 +17,8 @@ use crate::{
 /// keeps terms from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to
 /// that limit, and then no leader could be elected any more.
 const TERM_LEAD_MAX: u64 = 1 << 32;
+/// The highest index of a snapshot. No log gets that long, and the limit keeps later indexes from overflowing.
+const INDEX_MAX: u64 = 1 << 62;
 
 impl Consensus {
     /// Whether a correct member may have sent this message.
@@ -48,7 +50,7 @@ impl Consensus {
             // A pre-vote that was granted for an earlier campaign says nothing about this one, but raft-rs would count
             // it.
             MessageType::MsgRequestPreVoteResponse => message.reject || message.term == raft.term + 1,
-            MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
+            MessageType::MsgSnapshot => self.is_possible_snapshot(message),
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
                 matches!(&*message.entries, [entry] if entry.data.len() <= limits::READ_CONTEXT_BYTES_MAX)
             }
@@ -56,6 +58,15 @@ impl Consensus {
             MessageType::MsgTransferLeader => false,
             _ => true,
         }
+    }
+
+    /// Whether a log that agrees with this member's committed entries could end where the snapshot does. raft-rs would
+    /// replace the last committed entry by a snapshot of another term, and it takes term 0 for an entry that it has.
+    fn is_possible_snapshot(&self, message: &Message) -> bool {
+        let SnapshotMetadata { index, term, .. } = *message.get_snapshot().get_metadata();
+        let log = &self.raft.raft_log;
+        let contradicts = index == log.committed && !log.match_term(index, term);
+        (1..=message.term).contains(&term) && (1..=INDEX_MAX).contains(&index) && !contradicts
     }
 }
 

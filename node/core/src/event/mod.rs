@@ -4,8 +4,10 @@
 //! order in which things happened.
 //!
 //! This module may use the basic types.
+mod message_kind;
 pub mod rare;
 
+pub use self::message_kind::MessageKind;
 use crate::{
     image,
     types::{Digest, Index, LeaseId, MemberId, PersistId, RequestId, Revision, Term, TraceId},
@@ -39,7 +41,7 @@ pub enum NodeEvent {
     /// at that index.
     Recovered {
         term: Term,
-        vote: MemberId,
+        vote: Option<MemberId>,
         commit: Index,
         before: Index,
         last: Index,
@@ -54,8 +56,8 @@ pub enum NodeEvent {
     /// The node is being repaired: before it recovers, it replaces its own snapshot with a peer's snapshot at this
     /// index and term. If its log lacks that entry, the log restarts there.
     Repairing { index: Index, term: Term },
-    /// The member's role, term or known leader changed. `leader` is 0 if no leader is known.
-    RoleChanged { role: Role, term: Term, leader: MemberId },
+    /// The member's role, term or known leader changed.
+    RoleChanged { role: Role, term: Term, leader: Option<MemberId> },
     /// A client's request got its id and is about to be proposed.
     Proposed { trace: TraceId, request: RequestId },
     /// The member appended an entry to its log in memory. It replaces the entry at this index and removes all entries
@@ -71,18 +73,18 @@ pub enum NodeEvent {
     PersistStarted {
         persist: PersistId,
         term: Term,
-        vote: MemberId,
+        vote: Option<MemberId>,
         commit: Index,
         last: Option<(Index, Term)>,
         snapshot: Option<(Index, Term)>,
     },
     /// This batch and all batches before it are durable.
     Persisted { persist: PersistId },
-    /// The member sent a raft message. `commit` is the commit index in it. `rejects` is true if the message is a
-    /// rejection.
-    Sent { to: MemberId, kind: &'static str, term: Term, index: Index, commit: Index, rejects: bool },
+    /// The member sent a raft message. `commit` is the commit index in it, and `entries` the number of its entries.
+    /// `rejects` is true if the message is a rejection.
+    Sent { to: MemberId, kind: MessageKind, term: Term, index: Index, commit: Index, entries: u32, rejects: bool },
     /// The member received a raft message. `rejects` is as in `Sent`.
-    Received { from: MemberId, kind: &'static str, term: Term, index: Index, rejects: bool },
+    Received { from: MemberId, kind: MessageKind, term: Term, index: Index, rejects: bool },
     /// The commit index advanced to `index`.
     Committed { index: Index },
     /// The state machine applied an entry. `request` is 0 if the entry is not a client's request.

@@ -73,6 +73,14 @@ rare! {
     PeerRequestRefused,
     /// A peer was not dialled, because the log does not list it as a member and the limit on such peers was reached.
     RemoteIgnored,
+    /// A write was refused, because the entries in memory have reached their limit.
+    LogFull,
+    /// The driver left inputs for its next iteration, because they had too many bytes or took too long.
+    InputsSliced,
+    /// A leader appended its own removal, because no other member has taken over.
+    LeaderRemovesItself,
+    /// The result of a long command was discarded, because a snapshot had replaced the state meanwhile.
+    LongCommandReplaced,
 }
 
 /// The number of times that this process has reached each rare branch.

@@ -27,9 +27,9 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// The format of the recordings that this version writes. This version also reads formats 1 to 3. An older format lacks
+/// The format of the recordings that this version writes. This version also reads formats 1 to 4. An older format lacks
 /// the fields that are marked as added later. Format 1 also has no `Frontier` and no previews.
-pub const FORMAT: u64 = 4;
+pub const FORMAT: u64 = 5;
 const FIRST_WORDS: &str = "detcd recording";
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -48,8 +48,8 @@ const FRAME_REST_BYTES_MAX: usize = 6 * 10 + 7;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     pub term: Term,
-    /// The member that this member voted for in `term`; 0 if it did not vote.
-    pub vote: MemberId,
+    /// The member that this member voted for in `term`.
+    pub vote: Option<MemberId>,
     pub commit: Index,
 }
 
@@ -151,7 +151,8 @@ impl Writer {
 
     pub fn state(&mut self, out: &mut Vec<u8>, state: HardState) {
         let HardState { term, vote, commit } = state;
-        let state = raftpb::HardState { term: Some(term.0), vote: Some(vote.0), commit: Some(commit.0) };
+        let state =
+            raftpb::HardState { term: Some(term.0), vote: Some(MemberId::or_zero(vote)), commit: Some(commit.0) };
         self.frame(out, STATE, &[&state.encode_to_vec()]);
     }
 
@@ -365,7 +366,7 @@ fn parse(kind: i64, data: Bytes) -> Result<Record, String> {
         ENTRY => Record::Entry(parse_entry(raftpb::Entry::decode(data).map_err(invalid("entry"))?)?),
         STATE => {
             let state = raftpb::HardState::decode(data).map_err(invalid("state"))?;
-            let (term, vote) = (Term(position(state.term())?), MemberId(state.vote()));
+            let (term, vote) = (Term(position(state.term())?), MemberId::unless_zero(state.vote()));
             Record::State(HardState { term, vote, commit: Index(position(state.commit())?) })
         }
         SNAPSHOT => {
@@ -402,7 +403,7 @@ mod tests {
 
     fn log() -> (Vec<u8>, Vec<Record>) {
         let metadata = Metadata { member: MemberId(7), cluster: ClusterId(9) };
-        let state = HardState { term: Term(2), vote: MemberId(7), commit: Index(1) };
+        let state = HardState { term: Term(2), vote: Some(MemberId(7)), commit: Index(1) };
         let (mut writer, mut out) = (Writer::new(0), Vec::new());
         writer.begin(&mut out, metadata, None);
         writer.entry(&mut out, &entry(1, b"put k v"));
@@ -445,7 +446,7 @@ mod tests {
         let writes: [Write; 3] = [
             |writer, out, index, term| writer.entry(out, &Entry { term, ..entry(index, b"") }),
             |writer, out, index, term| {
-                writer.state(out, HardState { term: Term(term), vote: MemberId(0), commit: Index(index) });
+                writer.state(out, HardState { term: Term(term), vote: None, commit: Index(index) });
             },
             |writer, out, index, term| {
                 let conf_state = Some(raftpb::ConfState { voters: vec![7], ..Default::default() });

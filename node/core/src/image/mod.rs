@@ -28,6 +28,15 @@ const DEPTH_MAX: usize = 100;
 pub trait Image: Sized {
     fn save(&self, out: &mut Writer<'_>);
     fn load(bytes: &mut Reader<'_>) -> Result<Self, ImageError>;
+
+    /// Saves an `Option<Self>`. A type that has a spare value for `None` may write that value instead of a flag.
+    fn save_optional(value: Option<&Self>, out: &mut Writer<'_>) {
+        out.list(value.iter().len(), value);
+    }
+
+    fn load_optional(bytes: &mut Reader<'_>) -> Result<Option<Self>, ImageError> {
+        if bytes.load()? { bytes.load().map(Some) } else { Ok(None) }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -257,9 +266,7 @@ image_by!(<T> for VecDeque<T>, |items, out| out.list(items.len(), items), |bytes
 image_by!(<T: Ord> for BTreeSet<T>, |items, out| out.list(items.len(), items), |bytes| bytes.list());
 image_by!(<K: Ord, V> for BTreeMap<K, V>, |map, out| save_map(map.len(), map, out), |bytes| bytes.list::<(K, V), _>());
 image_by!(<T> for Arc<T>, |value, out| T::save(value, out), |bytes| bytes.load().map(Arc::new));
-image_by!(<T> for Option<T>, |value, out| out.list(value.iter().len(), value), |bytes| {
-    if bytes.load()? { bytes.load().map(Some) } else { Ok(None) }
-});
+image_by!(<T> for Option<T>, |value, out| T::save_optional(value.as_ref(), out), |bytes| T::load_optional(bytes));
 image_by!(<T> for Box<T>, |value, out| T::save(value, out), |bytes| {
     bytes.depth += 1;
     let value = if bytes.depth > DEPTH_MAX { Err(ImageError("a tree is too deep")) } else { bytes.load() };

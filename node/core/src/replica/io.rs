@@ -198,8 +198,7 @@ pub enum Work {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
-    /// The current leader, or 0 if none is known.
-    pub leader: MemberId,
+    pub leader: Option<MemberId>,
     pub committed: Index,
     /// The last applied index. This field, `revision` and `bytes` come from a preview if that is ahead of the state
     /// machine.

@@ -106,6 +106,22 @@ impl LeaseLeader {
         self.deadlines.has_leases_without_deadline()
     }
 
+    /// `term` is the member's current term.
+    pub fn check_invariants(&self, term: Term) {
+        assert!(self.term <= Some(term), "leases are not managed for a future term");
+        assert!(self.rounds.len() <= ROUNDS_MAX, "too many rounds wait for a quorum");
+        if self.term.is_none() {
+            assert!(self.is_empty(), "requests about leases wait only at a leader");
+            let has_forgotten = self.confirmed.is_none() && self.rounds.is_empty() && self.in_checkpoint.is_empty();
+            assert!(has_forgotten, "a former leader keeps nothing of its term");
+        }
+    }
+
+    /// Whether no request waits.
+    pub fn is_empty(&self) -> bool {
+        self.unapplied.is_empty() && self.waiting.is_empty()
+    }
+
     fn is_full(&self, max: usize) -> bool {
         self.unapplied.len() + self.waiting.len() >= max
     }

@@ -89,6 +89,7 @@ impl Replica {
         let (index, term) = (state_machine.0.applied(), state_machine.0.applied_term());
         if self.long_command.take_if(|awaited| *awaited == index).is_none() {
             // Discard the result, because a snapshot replaced the state machine while the command was being applied.
+            rare::reached(Rare::LongCommandReplaced);
             return out.push(Output::Discard(state_machine));
         }
         self.previews.open = None;

@@ -13,7 +13,7 @@
 mod apply;
 mod conf_change_entry;
 mod conf_changes;
-mod foreign_entries;
+mod invariants;
 mod io;
 mod leases;
 mod long_commands;
@@ -41,7 +41,7 @@ use self::{
 use crate::{
     consensus::{Consensus, Effect, Message, ReadyWork, Start, Timing},
     error::RequestError,
-    event::{NodeEvent, Role},
+    event::{MessageKind, NodeEvent, Role},
     image,
     image::image_by,
     limits,
@@ -87,7 +87,7 @@ pub struct Replica {
     /// The number of ticks since this member started.
     ticks: u64,
     /// The last leader that was known.
-    leader: MemberId,
+    leader: Option<MemberId>,
     /// The tick at which `leader` became known.
     leader_since: u64,
     /// The tick at which this member last published its attributes or the cluster version.
@@ -150,7 +150,8 @@ impl Replica {
         let applied = (state_machine.applied(), state_machine.applied_term());
         let configuration = state_machine.membership.configuration();
         let removed = state_machine.membership.is_removed(config.id);
-        let retry_ticks = (config.limits.read_retry_ms / config.heartbeat_ms).max(1);
+        // The first tick may come at once, so it takes two to wait for a whole heartbeat interval.
+        let retry_ticks = (config.limits.read_retry_ms / config.heartbeat_ms).max(2);
         let start = Start { state, before, entries, applied, configuration, removed };
         Replica {
             consensus: Consensus::new(config.id, &timing, start),
@@ -168,7 +169,7 @@ impl Replica {
             written: WriteCounts::default(),
             received_snapshots: VecDeque::new(),
             ticks: 0,
-            leader: MemberId(0),
+            leader: None,
             leader_since: 0,
             published_at: None,
             last_progress: Millis(0),
@@ -182,7 +183,8 @@ impl Replica {
     /// Handles one input and appends what the driver must do to `out`. `io.rs` says in which order to call this.
     ///
     /// # Panics
-    /// Panics if an earlier step gave [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`].
+    /// Panics if an earlier step gave [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`], and if a bug has
+    /// broken one of the invariants in `invariants.rs`.
     pub fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         assert!(!self.has_ended, "a replica that has ended must not be stepped");
         match input {
@@ -212,6 +214,7 @@ impl Replica {
             Input::InboxEmpty => self.inbox_empty(out),
             Input::Stop => self.shutdown.request_stop(self.ticks + 2 * self.config.election_ticks()),
         }
+        self.check_invariants();
     }
 
     /// The state machine as of the last step. Clone it to read from it later.
@@ -316,7 +319,7 @@ impl Replica {
         for entry in message.0.entries.iter_mut() {
             conf_change_entry::add_missing_limit(entry, self.config.learners_max);
         }
-        if message.is_proposal() {
+        if message.kind() == MessageKind::Propose {
             self.pass_forwarded(self.consensus.forwarded_entries(message));
         } else if let Err(lost) = self.consensus.step(message) {
             self.halt(lost.into(), out);
@@ -356,7 +359,10 @@ impl Replica {
         let data = command.with_header(Header { request, caller });
         if data.len() > self.config.request_bytes_max {
             self.reject(ticket, request, RequestError::RequestTooLarge, out);
-        } else if self.proposals.is_full() || self.consensus.log_bytes() > self.config.limits.log_bytes_max {
+        } else if self.proposals.is_full() {
+            self.reject(ticket, request, RequestError::TooManyRequests, out);
+        } else if self.consensus.log_bytes() > self.config.limits.log_bytes_max {
+            rare::reached(Rare::LogFull);
             self.reject(ticket, request, RequestError::TooManyRequests, out);
         } else {
             let deadline = self.ticks + self.config.request_ticks();
@@ -455,7 +461,7 @@ impl Replica {
     fn can_read_index(&self) -> bool {
         match self.consensus.role() {
             Role::Leader => self.consensus.committed_in_term(),
-            _ => self.consensus.leader() != MemberId(0),
+            _ => self.consensus.leader().is_some(),
         }
     }
 
@@ -463,8 +469,8 @@ impl Replica {
     /// because the new leader may not know of them.
     fn note_leader(&mut self, out: &mut Vec<Output>) {
         let leader = self.consensus.leader();
-        if leader != MemberId(0) && leader != self.leader {
-            if self.leader != MemberId(0) {
+        if leader.is_some() && leader != self.leader {
+            if self.leader.is_some() {
                 self.reads.leader_changed(out);
             }
             (self.leader, self.leader_since) = (leader, self.ticks);

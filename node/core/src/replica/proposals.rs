@@ -74,6 +74,17 @@ impl Proposals {
         RequestId(self.last_id)
     }
 
+    pub fn check_invariants(&self) {
+        let deadlines = self.deadlines.len() + self.conf_change_deadlines.len();
+        assert!(self.waiting.len() <= deadlines, "every waiting request has a deadline");
+        assert!(self.waiting.len() <= self.limits.pending_proposals_max, "too many requests wait");
+        assert!(self.has_queued() || self.queued_bytes == 0, "an empty queue has no bytes");
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     pub fn is_full(&self) -> bool {
         self.waiting.len() >= self.limits.pending_proposals_max || self.queued_bytes >= PENDING_PROPOSALS_BYTES_MAX
     }

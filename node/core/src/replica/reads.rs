@@ -62,6 +62,15 @@ impl Reads {
         Reads { reads_max, retry_ticks, last_id, waiting: Vec::new(), rounds: VecDeque::new(), confirmed: Vec::new() }
     }
 
+    pub fn check_invariants(&self) {
+        assert!(self.rounds.front().is_none_or(|round| !round.reads.is_empty()), "the oldest round has reads");
+        assert!(self.waiting.len() <= self.reads_max, "too many reads wait");
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.rounds.is_empty() && self.confirmed.is_empty()
+    }
+
     pub fn add(&mut self, ticket: Ticket, deadline: u64, out: &mut Vec<Output>) {
         let in_rounds = self.rounds.iter().map(|round| round.reads.len()).sum::<usize>();
         let confirmed = self.confirmed.iter().map(|(_, reads)| reads.len()).sum::<usize>();

@@ -6,7 +6,6 @@ use super::{Output, Replica, proposals::FORWARDING_TICKS};
 use crate::{
     event::{NodeEvent, Role},
     image,
-    types::MemberId,
 };
 
 #[derive(Clone, Default)]
@@ -29,6 +28,13 @@ impl Shutdown {
     /// removal from the cluster before this start.
     pub fn new(removed: bool) -> Shutdown {
         Shutdown { removed_at: removed.then_some(0), ..Shutdown::default() }
+    }
+
+    pub fn check_invariants(&self) {
+        let has_handed_over = self.forwards_until.is_some();
+        assert!(!(self.is_transferring && has_handed_over), "a member forwards only after its transfer");
+        let has_begun = self.is_transferring || has_handed_over;
+        assert!(!has_begun || self.stop_by.is_some(), "a member hands over only if it is asked to stop");
     }
 
     pub fn request_stop(&mut self, stop_by: u64) {
@@ -63,7 +69,7 @@ impl Replica {
             return;
         }
         let target = if is_leader { self.consensus.transfer_target() } else { None };
-        let awaits_leader = self.shutdown.is_transferring && !is_leader && self.consensus.leader() == MemberId(0);
+        let awaits_leader = self.shutdown.is_transferring && !is_leader && self.consensus.leader().is_none();
         let was_transferring = std::mem::replace(&mut self.shutdown.is_transferring, target.is_some() || awaits_leader);
         if was_transferring && !self.shutdown.is_transferring && !is_leader {
             self.shutdown.forwards_until = Some(self.ticks + FORWARDING_TICKS);

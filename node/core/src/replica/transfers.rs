@@ -43,9 +43,9 @@ impl Replica {
         let (leader, transferee) = (self.consensus.leader(), self.consensus.transferee());
         for transfer in std::mem::take(&mut self.transfers) {
             let PendingTransfer { ticket, to, deadline } = transfer;
-            if leader == to {
+            if leader == Some(to) {
                 self.answer_transfer(ticket, Ok(Response::Done), out);
-            } else if self.ticks < deadline && (transferee == Some(to) || leader == MemberId(0)) {
+            } else if self.ticks < deadline && (transferee == Some(to) || leader.is_none()) {
                 self.transfers.push(transfer);
             } else {
                 // The target did not become leader. Either raft gave up after an election timeout, or a later transfer

@@ -107,7 +107,9 @@ impl WatchHub {
     /// Scans the changes that [`WatchHub::applied`] did not send, and marks each live group of watches that needs one
     /// of them as behind. Returns the work done.
     fn check_live(&mut self, work_max: usize, store: &Store) -> usize {
-        let (mut work, work_max) = (0, work_max * RECORDS_PER_UPDATE);
+        // This reads no more than a slice of history has, and always has room for one record and one group.
+        let work_max = (work_max * RECORDS_PER_UPDATE).min(self.limits.watch_slice_records_max + 1);
+        let mut work = 0;
         let Some(first) = self.unchecked else { return 0 };
         if { first.main } < store.compacted().0 {
             // The unchecked changes were compacted, so it is unknown which watches needed them. Treat all live groups

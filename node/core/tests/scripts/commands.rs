@@ -173,7 +173,11 @@ pub fn elect(cluster: &mut Cluster, id: u64) {
     campaign(cluster, id);
     let ids = cluster.ids();
     cluster.stabilize(&ids);
-    assert_eq!(cluster.replica(id).map(|replica| replica.status().leader.0), Some(id), "{id} was not elected");
+    assert_eq!(
+        cluster.replica(id).and_then(|replica| replica.status().leader).map(|leader| leader.0),
+        Some(id),
+        "{id} was not elected"
+    );
     // Send a heartbeat, which tells all members the latest commit index and restarts their election timers.
     cluster.tick(id);
     cluster.stabilize(&ids);
@@ -185,7 +189,7 @@ fn status(cluster: &mut Cluster) {
         let line = match cluster.replica(id) {
             Some(replica) => {
                 let (status, revision) = (replica.status(), replica.state_machine().store.revision());
-                let leader = if status.leader.0 == 0 { "unknown".into() } else { status.leader.to_string() };
+                let leader = status.leader.map_or_else(|| "unknown".into(), |leader| leader.to_string());
                 let ((last, last_term), term) = (cluster.durable(id), status.term);
                 let position = format!("commit {}, applied {}, revision {revision}", status.committed, status.applied);
                 format!("{id}: term {term}, leader {leader}, {position}, on disk to {last}/{last_term}\n")

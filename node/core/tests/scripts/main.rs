@@ -89,7 +89,7 @@ fn members_with_adjacent_seeds_elect_a_leader() {
     });
     assert_ne!(first, second);
     (0..40).for_each(|_| commands::pass(&mut cluster, &[1, 2]));
-    assert_ne!(cluster.replica(1).unwrap().status().leader.0, 0);
+    assert_ne!(cluster.replica(1).unwrap().status().leader, None);
 }
 
 #[test]

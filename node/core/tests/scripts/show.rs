@@ -118,7 +118,7 @@ fn persist(batch: &Persist) -> String {
         parts.push(if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") });
     }
     if let Some(state) = batch.hard_state {
-        parts.push(format!("term {}, vote {}, commit {}", state.term, state.vote, state.commit));
+        parts.push(format!("term {}, vote {}, commit {}", state.term, state.vote.unwrap_or_default(), state.commit));
     }
     format!("writes {}{}", parts.join("; "), if batch.sync { "" } else { " (no sync)" })
 }
@@ -229,7 +229,7 @@ fn show_event(event: &NodeEvent) -> Option<String> {
                 Role::Candidate => "starts an election",
                 Role::Leader => "leads",
             };
-            let leader = if leader.0 == 0 { "unknown".into() } else { leader.to_string() };
+            let leader = leader.map_or_else(|| "unknown".into(), |leader| leader.to_string());
             format!("{role} in term {term}, leader {leader}")
         }
         NodeEvent::Committed { index } => format!("commits {index}"),

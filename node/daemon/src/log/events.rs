@@ -26,7 +26,7 @@ impl Probe for EventLog {
         match event {
             NodeEvent::Recovered { term, commit, last, .. } => info!(%term, %commit, %last, "starting member"),
             NodeEvent::RoleChanged { role: Role::Leader, term, .. } => info!(%term, "became leader"),
-            NodeEvent::RoleChanged { role: Role::Follower, term, leader } if leader.0 != 0 => {
+            NodeEvent::RoleChanged { role: Role::Follower, term, leader: Some(leader) } => {
                 info!(%term, %leader, "following a leader");
             }
             NodeEvent::PeerConnected { peer } => {
@@ -141,7 +141,7 @@ impl Quorum {
             NodeEvent::ConfChangeApplied { voters, .. } => self.voters = voters.iter().map(|id| id.0).collect(),
             NodeEvent::PeerConnected { peer } => drop(self.peers.insert(peer.0)),
             NodeEvent::PeerLost { peer } => drop(self.peers.remove(&peer.0)),
-            NodeEvent::RoleChanged { role, leader, .. } => return self.role_changed(*role, leader.0 != 0),
+            NodeEvent::RoleChanged { role, leader, .. } => return self.role_changed(*role, leader.is_some()),
             _ => {}
         }
         Vec::new()
@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_missing_quorum_is_reported_once_until_there_is_a_leader() {
-        let role = |role, leader| NodeEvent::RoleChanged { role, term: Term(1), leader: MemberId(leader) };
+        let role =
+            |role, leader| NodeEvent::RoleChanged { role, term: Term(1), leader: MemberId::unless_zero(leader) };
         let voters = [1, 2, 3].map(MemberId).to_vec();
         let members = NodeEvent::ConfChangeApplied { index: Index(3), voters, learners: Vec::new(), valid: true };
         let (connected, lost) =

@@ -11,6 +11,7 @@ use detcd_core::{
     limits::REQUEST_HEAD_TIMEOUT_MS,
     replica::Status,
     state_machine::{alarms::AlarmKind, auth::Action},
+    types::MemberId,
 };
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
@@ -231,7 +232,7 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
         Some(format!("ALARM {alarm}"))
     } else if serializable {
         handle.view_for(Action::Inspect).await.err().map(read_error)
-    } else if handle.status().leader.0 == 0 {
+    } else if handle.status().leader.is_none() {
         Some("RAFT NO LEADER".to_owned())
     } else {
         handle.read_for(Action::Inspect).await.err().map(read_error)
@@ -248,12 +249,12 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
 /// Returns the state of this member, as etcd's `/debug/vars` shows it. The variables of Go's runtime are left out.
 fn variables(Pages { handle, host, .. }: &Pages) -> String {
     let Status { leader, term, committed, applied, .. } = handle.status();
-    let state = if leader == handle.member { "StateLeader" } else { "StateFollower" };
+    let state = if leader == Some(handle.member) { "StateLeader" } else { "StateFollower" };
     serde_json::json!({
         "file_descriptor_limit": host.probe.process_stats().map(|stats| stats.files_max),
         "raft.status": {
             "id": handle.member.to_string(), "term": term.0, "commit": committed.0, "applied": applied.0,
-            "lead": leader.to_string(), "raftState": state,
+            "lead": format!("{:x}", MemberId::or_zero(leader)), "raftState": state,
         },
     })
     .to_string()

@@ -14,7 +14,7 @@ use http_body_util::Empty;
 use crate::{
     config::parse_url,
     gate::Credentials,
-    peers::{Leader, client},
+    peers::{Leader, client, client::AskError},
     runtime::host::Host,
 };
 
@@ -22,9 +22,9 @@ use crate::{
 /// tokens.
 const CERTIFICATE_NAME: &str = "X-Detcd-Certificate-Name";
 /// The leader's errors that are recognised by the text of its answer, because they have no HTTP status of their own.
-const TOLD_BY_TEXT: [RequestError; 7] = {
+const TOLD_BY_TEXT: [RequestError; 8] = {
     use RequestError::*;
-    [NotEnoughStarted, Timeout, TimeoutLeaderFailed, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
+    [NotEnoughStarted, Timeout, TimeoutLeaderFailed, Stopped, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
 };
 
 /// Returns the credentials of the client on whose behalf a member asks.
@@ -36,6 +36,9 @@ pub fn credentials(headers: &HeaderMap, trusts_name: bool) -> Credentials {
 
 /// Asks the leader to promote a learner, and returns the members afterwards. Fails with the leader's error, or with
 /// `None` if that member could not be reached or does not lead.
+///
+/// A request whose answer is lost fails with a timeout, because the leader may have promoted the learner. A second
+/// attempt would then be told that the member is not a learner, which promises that nothing has happened.
 pub async fn ask_to_promote(
     host: &Host,
     cluster: ClusterId,
@@ -56,9 +59,12 @@ pub async fn ask_to_promote(
         (None, None) => request,
     };
     let request = request.body(Empty::<Bytes>::new()).map_err(|_| None)?;
-    let answer = client::ask(host, url, request, within).await.map_err(|_| None)?;
+    let answer = client::ask(host, url, request, within).await.map_err(|error| match error {
+        AskError::Connect(_) => None,
+        _ => Some(RequestError::Timeout),
+    })?;
     match answer.status() {
-        StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| None),
+        StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| Some(RequestError::Timeout)),
         StatusCode::NOT_FOUND => Err(Some(RequestError::MemberNotFound)),
         StatusCode::PRECONDITION_FAILED => {
             // etcd uses this status in two cases: the member is not a learner, or the learner is not ready. Only the
@@ -69,7 +75,9 @@ pub async fn ask_to_promote(
         }
         _ => {
             let text = String::from_utf8_lossy(answer.body());
-            Err(TOLD_BY_TEXT.into_iter().find(|error| text.trim() == format!("etcdserver: {error}")))
+            let told = TOLD_BY_TEXT.into_iter().find(|error| text.trim() == format!("etcdserver: {error}"));
+            // etcd has more kinds of timeouts than detcd.
+            Err(told.or_else(|| text.contains("timed out").then_some(RequestError::Timeout)))
         }
     }
 }

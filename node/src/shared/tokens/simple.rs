@@ -41,6 +41,10 @@ pub fn token_of(login: &Login) -> String {
 /// Splits a token into its random part and the log index of its log-in entry.
 pub fn parse(token: &str) -> Option<(&str, Index)> {
     let (secret, before) = token.split_once('.')?;
+    // A number has other spellings, such as `07` and `+7`, but a token has only one.
+    if before.starts_with(['0', '+']) {
+        return None;
+    }
     Some((secret, Index(before.parse::<u64>().ok()?.checked_add(1)?)))
 }
 

@@ -157,7 +157,7 @@ mod tests {
         writer.begin(&mut bytes, Metadata { member: MemberId(1), cluster: ClusterId(2) }, None);
         for (index, size) in (1..).zip(sizes) {
             writer.entry(&mut bytes, &Entry { index, term: 2, data: vec![7; *size].into(), ..Entry::default() });
-            writer.state(&mut bytes, HardState { term: Term(2), vote: MemberId(0), commit: Index(index) });
+            writer.state(&mut bytes, HardState { term: Term(2), vote: None, commit: Index(index) });
         }
         bytes
     }

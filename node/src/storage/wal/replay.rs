@@ -322,7 +322,7 @@ mod tests {
     }
 
     fn state(commit: u64) -> HardState {
-        HardState { term: Term(2), vote: MemberId(0), commit: Index(commit) }
+        HardState { term: Term(2), vote: None, commit: Index(commit) }
     }
 
     fn record(index: u64) -> WalSnapshot {

@@ -194,7 +194,7 @@ impl Checker {
     }
 
     fn leads(&self) -> bool {
-        self.handle.status().leader == self.handle.member
+        self.handle.status().leader == Some(self.handle.member)
     }
 
     async fn ask_peers(&self, own: HistoryHash) -> Answers {

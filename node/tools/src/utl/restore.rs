@@ -283,7 +283,7 @@ impl Cluster {
         let mut writer = wal::Writer::new(0);
         writer.begin(&mut log, Metadata { member: own, cluster: cluster_id(&self.members) }, None);
         writer.snapshot(&mut log, &WalSnapshot { index, term: FIRST_TERM, conf_state: Some(conf_state) });
-        writer.state(&mut log, HardState { term: FIRST_TERM, vote: MemberId(0), commit: index });
+        writer.state(&mut log, HardState { term: FIRST_TERM, vote: None, commit: index });
         created.extend(files::create_directory(&wal_dir)?);
         let segment = wal_dir.join(wal::segment_name(0, Index(0)));
         let temporary = files::with_suffix(&segment, ".tmp");

@@ -24,6 +24,9 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         recovery_bound_ms: scenario.bounds.recovery_ms,
         latency_bound_ms: scenario.bounds.latency_ms,
         failed_calls_max: scenario.bounds.failed_calls,
+        delays: delays(scenario),
+        is_exact: scenario.bounds.is_exact,
+        load_bytes: load_bytes(scenario),
         limits: scenario.cluster.limits,
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
@@ -50,6 +53,20 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
     }
 }
 
+fn delays(Scenario { network, disk, cluster, .. }: &Scenario) -> checkers::Delays {
+    checkers::Delays {
+        peer_ns: u64::from(network.nodes.latency_us_mean) * 1_000,
+        client_ns: u64::from(network.clients.latency_us_mean) * 1_000,
+        sync_ns: u64::from(disk.sync_us_mean) * 1_000,
+        processor_ns: (u64::from(cluster.turn_us_mean) + cluster.computation_us) * 1_000,
+    }
+}
+
+/// Estimates how many bytes of writes the clients may have under way, with a wide margin for transactions.
+fn load_bytes(Scenario { workload, .. }: &Scenario) -> u64 {
+    workload.clients * workload.calls_at_once * (4 * workload.value_bytes_max + 2_000)
+}
+
 pub fn has_users(scenario: &Scenario) -> bool {
     let is_auth = |call: &PlannedCall| matches!(call.request, Request::Auth(_));
     scenario.calls.as_ref().map_or(scenario.workload.users > 0, |calls| calls.iter().any(is_auth))
@@ -57,7 +74,7 @@ pub fn has_users(scenario: &Scenario) -> bool {
 
 fn has_short_queues(limits: &Limits) -> bool {
     let queues = |limits: &Limits| [limits.inbox_max, limits.pending_proposals_max, limits.pending_reads_max];
-    queues(limits) != queues(&Limits::DEFAULT)
+    queues(limits) != queues(&Limits::DEFAULT) || limits.log_bytes_max < Limits::DEFAULT.log_bytes_max
 }
 
 pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {

@@ -2,6 +2,7 @@
 use bytes::Bytes;
 use detcd_core::{
     consensus::Message,
+    event::MessageKind,
     long_work::Preview,
     proto::{
         etcdserverpb::PutRequest,
@@ -67,7 +68,7 @@ impl<R: Step> Broken<R> {
     fn as_of_voter(&self, message: &Message) -> Option<Message> {
         let membership = &self.replica.state_machine().membership;
         let voter = membership.voters().find(|voter| voter.id != message.to())?;
-        let is_counted = message.kind() == "append_response" && membership.get(message.from())?.is_learner;
+        let is_counted = message.kind() == MessageKind::AppendResponse && membership.get(message.from())?.is_learner;
         is_counted.then(|| altered(message, |message| message.from = Some(voter.id.0)))
     }
 
@@ -77,7 +78,7 @@ impl<R: Step> Broken<R> {
         altered(&Message::keep_alive(), |message| {
             message.set_type(raftpb::MessageType::MsgAppResp);
             message.from = Some(member.0);
-            message.to = Some(status.leader.0);
+            message.to = Some(MemberId::or_zero(status.leader));
             message.term = Some(status.term.0);
             message.index = Some(status.committed.0);
         })
@@ -150,21 +151,25 @@ impl<R: Step> Broken<R> {
         let change = |change: &dyn Fn(&mut raftpb::Message)| Some(altered(&message, change));
         let bug = self.bug;
         match bug {
-            Bug::MiscountedVotes if kind.ends_with("vote_response") => change(&|message| message.reject = Some(false)),
-            Bug::MiscountedPreVotes if kind == "pre_vote_response" => change(&|message| message.reject = Some(false)),
-            Bug::UncheckedLog if kind.ends_with("vote") => change(&|message| {
+            Bug::MiscountedVotes if kind.answers_vote() => change(&|message| message.reject = Some(false)),
+            Bug::MiscountedPreVotes if kind == MessageKind::PreVoteResponse => {
+                change(&|message| message.reject = Some(false))
+            }
+            Bug::UncheckedLog if kind.asks_for_vote() => change(&|message| {
                 (message.index, message.log_term) = (Some(u64::MAX >> 1), Some(message.term().saturating_sub(1)));
             }),
-            Bug::IgnoredLeader if kind.ends_with("vote") => {
+            Bug::IgnoredLeader if kind.asks_for_vote() => {
                 change(&|message| message.context = Some(CAMPAIGN_TRANSFER.into()))
             }
-            Bug::OldLeaderObeyed if kind == "append" && message.term().0 < term => {
+            Bug::OldLeaderObeyed if kind == MessageKind::Append && message.term().0 < term => {
                 change(&|message| message.term = Some(term))
             }
-            Bug::SilentVoter if kind.ends_with("vote") && self.node.0 == 1 => None,
-            Bug::AlteredEntry if is_second && kind == "append" && self.is_one_in(50) => change(&alter_values),
-            Bug::AlteredConfChange if is_second && kind == "append" => change(&learners_to_voters),
-            Bug::DroppedAppends if self.node.0 == 1 && kind == "append" && self.ticks > 40 => None,
+            Bug::SilentVoter if kind.asks_for_vote() && self.node.0 == 1 => None,
+            Bug::AlteredEntry if is_second && kind == MessageKind::Append && self.is_one_in(50) => {
+                change(&alter_values)
+            }
+            Bug::AlteredConfChange if is_second && kind == MessageKind::Append => change(&learners_to_voters),
+            Bug::DroppedAppends if self.node.0 == 1 && kind == MessageKind::Append && self.ticks > 40 => None,
             _ => Some(message),
         }
     }

@@ -96,6 +96,10 @@ pub enum InjectedBug {
     SilentVoter,
     /// A leader's heartbeats to members with an even id are lost.
     LostHeartbeats,
+    /// One in 20 appends that only announce a commit is lost. The next append or heartbeat makes up for it.
+    LostCommitNotice,
+    /// A write that has timed out is told that there was no leader, which promises that it has no effect.
+    FalsePromise,
     /// One in 50 writes is lost on its way to the leader.
     LostProposal,
     /// One in 100 answers is never sent.
@@ -266,6 +270,9 @@ const SWARM: &[&str] = &["scenarios/mixed/swarm.toml"];
 const ALL_LOSE_POWER: &str = "scenarios/crash/all-lose-power.toml";
 const BRIDGE: &str = "scenarios/network/bridge.toml";
 const PAUSE: &str = "scenarios/clock/drift-and-pause.toml";
+const DEAD_FOLLOWER: &str = "scenarios/crash/stop-beside-a-dead-follower.toml";
+const EXACT: &str = "scenarios/mixed/exact.toml";
+const LATE: &str = "scenarios/network/delays-outlast-timeouts.toml";
 const LONG_COMMANDS: &[&str] = &["scenarios/mixed/long-commands.toml"];
 const ISOLATED: &[&str] = &["scenarios/network/isolated-member-reads.toml"];
 const OUTAGE: &[&str] = &["scenarios/disk/bit-rot-beyond-quorum.toml"];
@@ -276,7 +283,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 51] = [
+pub const DETECTIONS: [Detection; 54] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -289,6 +296,9 @@ pub const DETECTIONS: [Detection; 51] = [
     checker(InjectedBug::UnaskedProgress, "watch_progress", "no more answers", SWARM),
     checker(InjectedBug::EarlyPromotion, "preconditions", "the learner has", SWARM),
     checker(InjectedBug::AbruptStop, "failed_calls", "", SWARM),
+    checker(InjectedBug::AbruptStop, "handovers", "a transfer of its leadership", &[DEAD_FOLLOWER]),
+    checker(InjectedBug::LostCommitNotice, "quiet_cluster", "", &[EXACT]),
+    checker(InjectedBug::FalsePromise, "strict_serializability", "etcdserver: no leader", &[LATE]),
     checker(InjectedBug::UnboundedWatch, "queues", "watch stream", SWARM),
     checker(InjectedBug::StaleView, "serializable_reads", "", &[CALM]),
     checker(InjectedBug::MiscountedVotes, "election_safety", "", &[ALL_LOSE_POWER, BRIDGE, PAUSE]),
@@ -396,6 +406,8 @@ impl InjectedBug {
             StaleView,
             AlteredEntry,
             AbruptStop,
+            LostCommitNotice,
+            FalsePromise,
             DeafMember,
             BlockingCommand,
             IgnoredPreview,

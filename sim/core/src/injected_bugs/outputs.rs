@@ -1,9 +1,10 @@
 //! Injected bugs that alter a replica's outputs to its driver.
 use detcd_core::{
-    event::NodeEvent,
+    error::RequestError,
+    event::{MessageKind, NodeEvent},
     format::wal::HardState,
     replica::{Input, Output, Persist},
-    types::{Index, MemberId, Revision},
+    types::{Index, Revision},
     watch::{Events, Payload, Request, WatchUpdate},
 };
 use detcd_node::driver::Step;
@@ -19,16 +20,23 @@ impl<R: Step> Broken<R> {
             Output::Notify(update) => self.alter_update(update, out),
             Output::Respond { .. } | Output::ReadReady { .. } => self.alter_answer(output, out),
             Output::Send(message) => {
-                let (kind, is_proposal) = (message.kind(), message.kind() == "propose");
+                let (kind, is_proposal) = (message.kind(), message.kind() == MessageKind::Propose);
                 let (index, last) = (message.index().0, self.replica.status().committed.0);
                 let bug = self.bug;
                 let message = match bug {
                     Bug::LostProposal if is_proposal && self.is_one_in(50) => return,
-                    Bug::LostHeartbeats if kind == "heartbeat" && message.to().0.is_multiple_of(2) => return,
-                    Bug::EarlyCommit if kind == "append" => altered(&message, |message| {
+                    Bug::LostHeartbeats if kind == MessageKind::Heartbeat && message.to().0.is_multiple_of(2) => return,
+                    Bug::LostCommitNotice
+                        if kind == MessageKind::Append && message.data_bytes() == 0 && self.is_one_in(20) =>
+                    {
+                        return;
+                    }
+                    Bug::EarlyCommit if kind == MessageKind::Append => altered(&message, |message| {
                         message.commit = Some(index + message.entries.len() as u64);
                     }),
-                    Bug::OverstatedAppend if kind == "append_response" && !message.rejects() && index > last => {
+                    Bug::OverstatedAppend
+                        if kind == MessageKind::AppendResponse && !message.rejects() && index > last =>
+                    {
                         altered(&message, |message| message.index = Some(index + 1))
                     }
                     _ => message,
@@ -57,8 +65,8 @@ impl<R: Step> Broken<R> {
             return;
         }
         match (self.bug, &mut persist.hard_state) {
-            (Bug::ForgottenVote, Some(state)) => state.vote = MemberId(0),
-            (Bug::ForgottenTerm, state @ Some(HardState { vote: MemberId(0), .. })) => *state = None,
+            (Bug::ForgottenVote, Some(state)) => state.vote = None,
+            (Bug::ForgottenTerm, state @ Some(HardState { vote: None, .. })) => *state = None,
             (Bug::ForgottenCommit, Some(state)) if persist.snapshot.is_none() => state.commit = Index(0),
             _ => {}
         }
@@ -104,6 +112,11 @@ impl<R: Step> Broken<R> {
             (Bug::LostReadError, Output::ReadReady { result: Err(_), .. }) => return,
             (Bug::LostConfChangeError, Output::Respond { answer, .. }) if answer.result.is_ok() => {}
             (_, Output::Respond { ticket, .. }) if self.marked.contains(ticket) => return,
+            (Bug::FalsePromise, Output::Respond { answer, .. })
+                if answer.result.as_ref().is_err_and(|error| !error.is_definite()) =>
+            {
+                answer.result = Err(RequestError::NoLeader);
+            }
             (Bug::WrongRevision, Output::Respond { answer, .. }) if self.is_one_in(20) => {
                 answer.revision = Revision(answer.revision.0 - 1);
             }

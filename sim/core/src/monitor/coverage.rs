@@ -43,10 +43,13 @@ impl Coverage {
         self.reached.extend(other.reached.iter().cloned());
     }
 
+    /// The names of all node events and rare branches.
+    pub fn names() -> impl Iterator<Item = String> {
+        event_names().map(str::to_owned).chain(Rare::ALL.iter().map(|branch| format!("{branch:?}")))
+    }
+
     /// The node events and rare branches that were never reached.
     pub fn missed(&self) -> Vec<String> {
-        let rare = Rare::ALL.iter().map(|branch| format!("{branch:?}"));
-        let all = event_names().map(str::to_owned).chain(rare);
-        all.filter(|name| !self.reached.contains(name)).collect()
+        Coverage::names().filter(|name| !self.reached.contains(name)).collect()
     }
 }

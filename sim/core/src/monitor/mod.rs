@@ -4,12 +4,14 @@
 //! This module may use `fields`.
 pub mod coverage;
 pub mod from_command;
+mod held_requests;
 pub mod memory;
 mod queues;
 pub mod recorder;
 pub(crate) mod replay_check;
 pub(crate) mod store_digest;
 pub mod store_observer;
+pub(crate) mod tables;
 pub mod target;
 pub mod trigger;
 pub mod watchdog;

@@ -2,8 +2,8 @@
 //! and after it installs a snapshot. The checkers compare this content with the result of applying the log.
 //!
 //! It also records the writes that a member makes by itself, because the model must execute them too, and the user that
-//! each entry names. Finally it records decisions about leases and conf changes, for which the node has no events of
-//! its own.
+//! each entry names. Finally it records what the node has no events of its own for: its tables after each step, its
+//! decisions about leases and conf changes, and the moment at which a request leaves it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -25,7 +25,7 @@ use detcd_world::cluster::Wrap;
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::{queues::Queues, recorder::Recorder, watchdog};
+use super::{held_requests::HeldRequests, queues::Queues, recorder::Recorder, tables::TableReader, watchdog};
 use crate::monitor::{from_command, store_digest};
 
 /// Records what one node writes.
@@ -82,19 +82,22 @@ impl Witness {
         self.recorder.record_last(Event::LeaseAnswer { node: self.node, lease: request.id.0, asked_at, told });
     }
 
-    /// If this input adds, promotes or removes a member, returns the event to record if the change is accepted. Only
-    /// these conf changes have preconditions to check.
+    /// If this input is a conf change, returns the event to record if the change is accepted. The caller fills in the
+    /// id of the request.
     fn acceptance(&self, input: &Input) -> Option<Event> {
         let Input::ConfChange { change, peers, .. } = input else { return None };
-        let change = match change {
+        let (member, change) = match change {
             ConfChange::Add(member) => {
-                OperatorRequest::Add { url: member.peer_urls.join(",").into(), learner: member.is_learner }
+                (member.id, OperatorRequest::Add { url: member.peer_urls.join(",").into(), learner: member.is_learner })
             }
-            ConfChange::Promote(id) => OperatorRequest::Promote { member: id.0 },
-            ConfChange::Remove(id) => OperatorRequest::Remove { member: id.0 },
-            ConfChange::UpdatePeers(..) => return None,
+            ConfChange::Promote(id) => (*id, OperatorRequest::Promote { member: id.0 }),
+            ConfChange::Remove(id) => (*id, OperatorRequest::Remove { member: id.0 }),
+            ConfChange::UpdatePeers(id, urls) => {
+                (*id, OperatorRequest::Update { member: id.0, urls: urls.iter().map(|url| (**url).into()).collect() })
+            }
         };
-        Some(Event::Accepted { node: self.node, change, connected: peers.connected.iter().map(|id| id.0).collect() })
+        let connected = peers.connected.iter().map(|id| id.0).collect();
+        Some(Event::Accepted { node: self.node, request: 0, change, member: member.0, connected })
     }
 
     fn store(&self, store: &Store) {
@@ -147,6 +150,8 @@ struct StoreObserver {
     /// The unanswered lease requests, each with its arrival time.
     leases: BTreeMap<Ticket, (LeaseRequest, Nanos)>,
     queues: Queues,
+    held: HeldRequests,
+    tables: TableReader,
 }
 
 /// Returns a function that wraps a replica first with `inner`, and then in a `StoreObserver`.
@@ -158,14 +163,34 @@ pub fn wrap(
     Arc::new(move |node, replica| {
         let (replica, witness) = (inner(node, replica), witnesses(node));
         witness.store(&replica.state_machine().store);
-        Box::new(StoreObserver {
+        let mut observer = StoreObserver {
             feed: feed.clone(),
             replica,
             witness,
             leases: BTreeMap::new(),
             queues: Queues::default(),
-        })
+            held: HeldRequests::default(),
+            tables: TableReader::default(),
+        };
+        observer.record_tables();
+        Box::new(observer)
     })
+}
+
+impl StoreObserver {
+    /// Records the tables after the events of this instant, which tell the checkers of the entries. Without traced
+    /// calls the model does not know what the entries do, so there is nothing to compare with.
+    fn record_tables(&mut self) {
+        if self.witness.calls_are_traced {
+            let state = self.replica.state_machine();
+            let tables = self.tables.read(state);
+            self.witness.recorder.record_last(Event::Tables {
+                node: self.witness.node,
+                index: state.applied().0,
+                tables,
+            });
+        }
+    }
 }
 
 impl Step for StoreObserver {
@@ -180,6 +205,7 @@ impl Step for StoreObserver {
             self.leases.insert(request.ticket, (request, self.witness.recorder.now()));
         }
         self.queues.input(&input);
+        let applied = self.replica.state_machine().applied();
         watchdog::step(self.witness.node, || self.replica.step(input, out));
         for (queue, waiting) in self.queues.outputs(&out[before..]) {
             self.witness.recorder.record(Event::Queued { node: self.witness.node, queue, waiting });
@@ -188,6 +214,11 @@ impl Step for StoreObserver {
             match (output, &untraced) {
                 (Output::Note(NodeEvent::Proposed { request, .. }), Some(command)) => {
                     self.witness.untraced(request.0, command)
+                }
+                (Output::Note(NodeEvent::Proposed { request, .. }), _) => {
+                    if let Some(Event::Accepted { request: id, .. }) = &mut acceptance {
+                        *id = request.0;
+                    }
                 }
                 (Output::Persist(persist), _) => self.witness.entries(&persist.entries),
                 (Output::Note(NodeEvent::Rejected { .. }), _) => acceptance = None,
@@ -200,6 +231,14 @@ impl Step for StoreObserver {
             }
         }
         acceptance.into_iter().for_each(|event| self.witness.recorder.record(event));
+        if self.witness.calls_are_traced {
+            for request in self.held.passed_on(&out[before..]) {
+                self.witness.recorder.record_last(Event::PassedOn { node: self.witness.node, request });
+            }
+        }
+        if self.replica.state_machine().applied() != applied {
+            self.record_tables();
+        }
         if let Some(feed) = &self.feed {
             feed.after_step(self.witness.node, &self.replica.state_machine().store, &out[before..]);
         }

@@ -240,7 +240,7 @@ fn latest_events(history: &[Stamped]) -> BTreeMap<NodeNumber, Vec<String>> {
     lines.extend(nodes.map(|node| (node, Vec::new())));
     let mut complete = 0;
     for stamped in history.iter().rev() {
-        if stamped.event.is_heartbeat() {
+        if stamped.event.is_routine() {
             continue;
         }
         let (Subject::Node(node), text) = describe::event(&stamped.event) else { continue };

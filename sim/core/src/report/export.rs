@@ -115,7 +115,7 @@ pub fn perfetto(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
             }
             event => {
                 let (Subject::Node(number), text) = describe::event(event) else { continue };
-                if !event.is_heartbeat() {
+                if !event.is_routine() {
                     let text = names.apply(&text);
                     trace.push(json!({ "ph": "i", "s": "t", "name": text, "pid": number.0, "tid": 1, "ts": now }));
                 }

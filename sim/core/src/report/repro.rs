@@ -225,7 +225,7 @@ mod tests {
         let granted = Answer { member: 1, revision: 9, term: 2, body: Body::Grant { lease: 5, ttl: 2 } };
         known.learn(&Request::Grant(Grant { lease: 5, ttl: 2 }), &Outcome::Ok(granted));
         let request = |number| draw_request(Seed(number), "value".into(), &scenario.workload, &known);
-        let token = |login| (login % 2 == 0).then(|| detcd_history::Token { user: "u1".into(), login });
+        let token = |login| (login % 2 == 0).then(|| detcd_history::Token::new("u1".into(), login));
         let call = |number| PlannedCall {
             at_us: number,
             client: 4,

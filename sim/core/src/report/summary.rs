@@ -354,11 +354,7 @@ fn missing_calls(scenario: &Scenario, run: &Run) -> Vec<String> {
         expect.under_fault_min,
         advice,
     );
-    let is_reported = |name: &str| {
-        let is_it = |stamped: &Stamped| matches!(&stamped.event, Event::Node { event, .. } if event.name() == name);
-        run.history.iter().any(is_it)
-    };
-    for name in expect.must_observe.iter().filter(|name| !is_reported(name)) {
+    for name in expect.must_observe.iter().filter(|name| !run.coverage.reached.contains(*name)) {
         missing.push(format!(
             "no node reported the event {name}, which the scenario expects. Add a fault or a limit that causes \
              it, or leave it out of expect.must_observe"

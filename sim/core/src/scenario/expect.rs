@@ -7,12 +7,17 @@ use super::{
 };
 use crate::{
     fields::{Fields, spelling},
-    monitor::trigger::event_names,
+    monitor::coverage::Coverage,
 };
 
 /// The default limit on how long a call may take while no fault is active. It is several times what a call takes with
 /// the slowest disks and links of the scenarios, and half of the clients' timeout.
 const LATENCY_MS: u64 = 500;
+
+const EXACT_DOC: &str = "If true, the checker `quiet_cluster` counts round trips: once no fault has been active for a \
+    while, a read or write of keys may take only the time that its messages and the disk explain. The latencies of the \
+    network and of the disk must be constant, which means that each mean equals its minimum. Keep the load light, and \
+    the limits at their defaults.";
 
 const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
     ("converges", ExpectedOutcome::Converges),
@@ -44,6 +49,8 @@ pub struct Bounds {
     pub latency_ms: u64,
     /// The maximum number of calls that may fail. `None` allows any number.
     pub failed_calls: Option<u64>,
+    /// Whether a call in a quiet cluster may take only the time that the scenario's delays explain.
+    pub is_exact: bool,
 }
 
 impl Expect {
@@ -94,10 +101,11 @@ impl Expect {
         }
         let name_in_reports = |entry: String| super::schedule::PlannedId::first_of(&entry).name;
         let doc = "Each of these events must happen on some member at least once. You can name any event that `when` \
-                   accepts, except `fsync`. By default no event is required.";
+                   accepts, except `fsync`. You can also name a rare branch, such as `ProposalDropped`, as the report \
+                   of a sweep lists them. By default no event is required.";
         let must_observe = fields.texts("must_observe", doc).unwrap_or_default();
-        let events = Vec::from_iter(event_names());
-        for name in must_observe.iter().filter(|name| !events.contains(&name.as_str())) {
+        let events = Vec::from_iter(Coverage::names());
+        for name in must_observe.iter().filter(|name| !events.contains(name)) {
             let expected = format!("there is no event {name:?}; {}", spelling::advice(name, &events));
             fields.wrong("must_observe", expected);
         }
@@ -163,6 +171,7 @@ impl Bounds {
                            limit.";
                 fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
             },
+            is_exact: fields.flag("exact", EXACT_DOC, false),
         }
     }
 }

@@ -31,6 +31,7 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
         (cluster.upkeep != Default::default(), "cluster.upkeep"),
         (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent (it has the fault loss)"),
         (!scenario.programs.is_empty(), "programs"),
+        (scenario.bounds.is_exact, "bounds.exact"),
         (cluster.signs_tokens, "cluster.jwt"),
         (cluster.is_monitored, "cluster.monitored"),
         (cluster.varies_flags, "cluster.vary_flags"),

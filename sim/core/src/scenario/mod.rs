@@ -410,11 +410,28 @@ impl Scenario {
             bounds,
         };
         lacking::check(&scenario, fields);
+        scenario.check_exact_bounds(fields);
         scenario
     }
 }
 
 impl Scenario {
+    fn check_exact_bounds(&self, fields: &mut Fields) {
+        if !self.bounds.is_exact {
+            return;
+        }
+        let is_constant = |link: Link| link.latency_us_min == link.latency_us_mean && link.loss_ppm == 0;
+        let Scenario { network, disk, .. } = self;
+        if !is_constant(network.nodes) || !is_constant(network.clients) || disk.sync_us_min != disk.sync_us_mean {
+            let expected = "bounds.exact needs constant delays; expected latency_us_mean = latency_us_min, \
+                            sync_us_mean = sync_us_min, and no loss_percent";
+            fields.wrong("bounds", expected);
+        } else if self.workload.users > 0 {
+            fields
+                .wrong("bounds", "bounds.exact does not count the round trips of permission checks; expected no users");
+        }
+    }
+
     /// Reads the list `calls`. `machines` is the number of machines that calls may go to.
     fn read_calls(fields: &mut Fields, machines: usize) -> Option<Vec<PlannedCall>> {
         let doc = "The clients make exactly these calls instead of random ones. Each call is a table with `at_us` \

@@ -441,7 +441,7 @@ fn only_the_claim_is_required() {
     assert_eq!((scenario.expect.acknowledged_min, scenario.expect.under_fault_min), (2_000, 0));
     assert_eq!(
         scenario.bounds,
-        Bounds { recovery_ms: scenario.recovery_phase_ms, latency_ms: 500, failed_calls: None }
+        Bounds { recovery_ms: scenario.recovery_phase_ms, latency_ms: 500, failed_calls: None, is_exact: false }
     );
 }
 

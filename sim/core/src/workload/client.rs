@@ -22,9 +22,9 @@ const BURST_END_PERCENT: u64 = 25;
 /// The pause after a burst is this many times the mean pause between calls. That keeps the average number of calls per
 /// second the same as without bursts.
 const BURST_PAUSE: f64 = 100.0 / BURST_END_PERCENT as f64;
-/// In a run that changes users and roles, the percentage of calls that carry no token, a forged token, or an earlier
+/// In a run that changes users and roles, the percentage of calls that carry no token, a wrong token, or an earlier
 /// token.
-const ODD_TOKEN_PERCENT: u64 = 8;
+const ODD_TOKEN_PERCENT: u64 = 12;
 /// The pause before a call of the setup is retried.
 const SETUP_PAUSE: Duration = Duration::from_millis(50);
 

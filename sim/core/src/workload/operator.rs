@@ -202,7 +202,10 @@ fn is_definite(status: &Status) -> bool {
     match status.code() {
         Code::InvalidArgument | Code::FailedPrecondition | Code::NotFound | Code::AlreadyExists => true,
         Code::ResourceExhausted | Code::Unimplemented => true,
-        Code::Unavailable => status.message() == "etcdserver: unhealthy cluster",
+        Code::Unavailable => matches!(
+            status.message(),
+            "etcdserver: unhealthy cluster" | "etcdserver: no leader" | "etcdserver: leader changed"
+        ),
         _ => false,
     }
 }

@@ -86,7 +86,7 @@ struct Call {
     node: NodeNumber,
     request: Request,
     token: Option<Token>,
-    /// The login that issued the call's token. `None` if the token is forged.
+    /// The login that issued the call's token. `None` if the token is forged, or is a near miss.
     login: Option<Login>,
     /// The sequence number and the time of the event with which the call began.
     called_at: (u64, Nanos),
@@ -154,7 +154,8 @@ impl Access {
     }
 
     fn call(&self, event: &Stamped, node: NodeNumber, request: Request, token: &Option<Token>) -> Call {
-        let login = token.as_ref().and_then(|token| self.logins.get(&token.login)).cloned();
+        let issued = token.as_ref().filter(|token| token.near_miss.is_none());
+        let login = issued.and_then(|token| self.logins.get(&token.login)).cloned();
         let (since, index) = (self.pasts.now(node), self.states.len() - 1);
         Call { node, request, token: token.clone(), login, called_at: (event.sequence, event.at), since, index }
     }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
     Event, Nanos, NodeNumber, OpId, Outcome, Stamped, is_broken_connection,
-    node::{NodeEvent, Role},
+    node::{MemberId, NodeEvent, Role},
 };
 
 use super::{
@@ -93,8 +93,8 @@ struct Member {
     is_running: bool,
     term: u64,
     leads: bool,
-    /// The id of the leader that this member follows: its own id if it leads, and 0 if it knows no leader.
-    follows: u64,
+    /// The leader that this member follows, which is the member itself if it leads.
+    follows: Option<MemberId>,
     last: u64,
     committed: u64,
     applied: u64,
@@ -133,7 +133,7 @@ impl Availability {
     /// Whether a majority of the voters follows a running leader.
     fn is_agreed(&self) -> bool {
         let voters: Vec<_> = self.latest_config.voters().flatten().map(|node| &self.members[node]).collect();
-        let followers = |leader: u64| voters.iter().filter(|member| member.follows == leader).count();
+        let followers = |leader| voters.iter().filter(|member| member.follows == leader).count();
         let half = self.latest_config.voters().len() / 2;
         voters.iter().any(|member| member.leads && followers(member.follows) > half)
     }
@@ -186,7 +186,7 @@ impl Availability {
                 let led = self.healthy.leader().filter(|(leader, _)| *leader == node);
                 let leads = *role == Role::Leader;
                 let member = &mut self.members[node];
-                (member.term, member.leads, member.follows) = (term.0, leads, leader.0);
+                (member.term, member.leads, member.follows) = (term.0, leads, *leader);
                 if *role == Role::Candidate && !self.has_pre_votes {
                     self.highest_term = self.highest_term.max(term.0);
                 }

@@ -21,6 +21,7 @@ use super::shared::{
     member_log::{EntryDigest, HardState, MemberLog, RecoveredLog},
     per_node::PerMember,
 };
+use crate::describe;
 
 #[derive(Default)]
 pub struct Durability {
@@ -95,7 +96,7 @@ impl Durability {
                 member.commit = member.commit.max(index.0);
             }
             NodeEvent::PersistStarted { persist, term, vote, .. } => {
-                member.log.persist(persist.0, HardState { term: term.0, vote: vote.0 });
+                member.log.persist(persist.0, HardState { term: term.0, vote: *vote });
             }
             NodeEvent::Persisted { persist } => member.log.persisted(persist.0),
             NodeEvent::Committed { index } => return self.committed(at, node, index.0),
@@ -135,7 +136,7 @@ impl Durability {
         if !is_possible {
             let show = |hard_state: HardState, log: &[EntryDigest]| {
                 let (HardState { term, vote }, last) = (hard_state, log.last().map_or(0, |entry| entry.term));
-                let vote = if vote == 0 { "no vote".into() } else { format!("vote for {vote:x}") };
+                let vote = describe::vote(vote);
                 format!("term {term}, {vote}, {} entries, the last one of term {last}", log.len())
             };
             let pairs = (1..).zip(durable.iter().zip(&member.log.memory));

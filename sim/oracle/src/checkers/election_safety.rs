@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
     Damage, Event, NodeNumber, Stamped,
-    node::{NodeEvent, Role},
+    node::{MemberId, NodeEvent, Role},
 };
 
 use super::shared::{
@@ -18,6 +18,7 @@ use super::shared::{
     member_log::HardState,
     per_node::PerMember,
 };
+use crate::describe;
 
 #[derive(Default)]
 pub struct ElectionSafety {
@@ -53,9 +54,9 @@ impl Checker for ElectionSafety {
 impl ElectionSafety {
     fn node_event(&mut self, node: NodeNumber, event: &NodeEvent) -> Finding {
         match *event {
-            NodeEvent::RoleChanged { role, term, leader } => return self.role_changed(node, role, term.0, leader.0),
+            NodeEvent::RoleChanged { role, term, leader } => return self.role_changed(node, role, term.0, leader),
             NodeEvent::PersistStarted { persist, term, vote, .. } => {
-                let hard_state = HardState { term: term.0, vote: vote.0 };
+                let hard_state = HardState { term: term.0, vote };
                 if hard_state != self.members[node].written {
                     return self.written(node, persist.0, hard_state);
                 }
@@ -68,7 +69,7 @@ impl ElectionSafety {
             }
             NodeEvent::Recovered { term, vote, .. } => {
                 let member = &mut self.members[node];
-                let recovered = HardState { term: term.0, vote: vote.0 };
+                let recovered = HardState { term: term.0, vote };
                 // If the member recovers an older term or vote than was durable, `durability` reports it. This checker
                 // reports a violation only if the member then votes again.
                 if may_follow(member.durable, recovered) {
@@ -83,7 +84,7 @@ impl ElectionSafety {
         Ok(NOTHING)
     }
 
-    fn role_changed(&mut self, node: NodeNumber, role: Role, term: u64, leader: u64) -> Finding {
+    fn role_changed(&mut self, node: NodeNumber, role: Role, term: u64, leader: Option<MemberId>) -> Finding {
         let id = self.members.id(node);
         let member = &mut self.members[node];
         if term < member.term {
@@ -91,10 +92,10 @@ impl ElectionSafety {
             return Violation::new(format!("{node} becomes {role:?}"), expected, format!("term {term}")).report();
         }
         member.term = term;
-        let leader = if role == Role::Leader { id } else { leader };
-        if leader == 0 {
+        let leader = if role == Role::Leader { Some(MemberId(id)) } else { leader };
+        let Some(MemberId(leader)) = leader else {
             return Ok(NOTHING);
-        }
+        };
         let known = *self.leaders.entry(term).or_insert(leader);
         if known != leader {
             let does = if role == Role::Leader { "leads" } else { "follows a leader" };
@@ -112,9 +113,9 @@ impl ElectionSafety {
             let expected = if hard_state.term < before.term {
                 format!("term {} or later", before.term)
             } else {
-                format!("its vote in term {} for {:x}", before.term, before.vote)
+                format!("its {} in term {}", describe::vote(before.vote), before.term)
             };
-            let got = format!("term {}, vote for {:x}", hard_state.term, hard_state.vote);
+            let got = format!("term {}, {}", hard_state.term, describe::vote(hard_state.vote));
             return Violation::new(format!("{node} hands batch {persist} to its disk"), expected, got).report();
         }
         member.written = hard_state;
@@ -125,5 +126,5 @@ impl ElectionSafety {
 
 /// Whether a member with hard state `before` may move to hard state `after`.
 fn may_follow(before: HardState, after: HardState) -> bool {
-    after.term > before.term || after.term == before.term && (before.vote == 0 || after.vote == before.vote)
+    after.term > before.term || after.term == before.term && (before.vote.is_none() || after.vote == before.vote)
 }

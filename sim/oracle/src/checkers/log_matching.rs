@@ -70,7 +70,7 @@ impl LogMatching {
                 member.verified = 0;
             }
             NodeEvent::PersistStarted { persist, term, vote, .. } => {
-                member.log.persist(persist.0, HardState { term: term.0, vote: vote.0 });
+                member.log.persist(persist.0, HardState { term: term.0, vote });
             }
             NodeEvent::Repairing { index, term } => member.log.repair(index.0, term.0),
             NodeEvent::Persisted { persist } => member.log.persisted(persist.0),

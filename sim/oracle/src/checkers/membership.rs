@@ -9,9 +9,11 @@
 //!   saying that it was removed has really been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A
 //!   leader transfer is acknowledged only if the target became leader.
-//! - A change that was definitely rejected never takes effect.
+//! - A change that was definitely rejected never takes effect. Nor has it left the member that proposed it, unless it
+//!   was applied and found invalid.
 //!
-//! What it does not see: which conf change belongs to a request that a member forwarded to the leader.
+//! What it does not see: which request a promotion belongs to that a member has forwarded to the leader, if there are
+//! several requests to promote that learner whose outcome is open.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
@@ -48,14 +50,18 @@ struct PendingRequest {
     target_led: bool,
 }
 
-/// Tracks what became of the operators' requests, which are identified by their numbers. The log index is not known for
-/// a request that a member has forwarded to the leader.
+/// Tracks what became of the operators' requests, which are identified by their numbers.
 #[derive(Default)]
 struct Outcomes {
     /// Maps a request id in the log to the number of the operator's request.
     proposed: BTreeMap<u64, u64>,
-    /// Maps a log index to the number of the operator's request in that entry.
-    entries: BTreeMap<u64, u64>,
+    /// Maps each request to promote a learner to the learner's id, until the request has a definite outcome. A
+    /// forwarded promotion reaches the leader without the number of its request.
+    promotions: BTreeMap<u64, u64>,
+    /// The ids of the requests that have left their members.
+    passed_on: BTreeSet<u64>,
+    /// Maps a log index to the number of the operator's request in that entry, and to the entry's request id.
+    entries: BTreeMap<u64, (u64, u64)>,
     /// The log index of each request that took effect.
     applied: BTreeMap<u64, u64>,
     /// The error of each request that was definitely rejected.
@@ -124,9 +130,19 @@ impl Checker for Membership {
                 let leads = |id: u64| self.members.iter().any(|(_, member, it)| member == id && it.is_leader);
                 let target_led = matches!(what, OperatorRequest::MoveLeader { to } if leads(*to));
                 self.requests.insert(*number, PendingRequest { change: what.clone(), target_led });
+                if let OperatorRequest::Promote { member } = what {
+                    self.outcomes.promotions.insert(*number, *member);
+                }
             }
+            Event::Accepted { request, change: OperatorRequest::Promote { member }, .. } => {
+                self.outcomes.promotion_accepted(*request, *member);
+            }
+            Event::PassedOn { request, .. } => return self.outcomes.passed_on(*request),
             Event::OperatorReturn { change: number, outcome } => {
                 let Some(request) = self.requests.remove(number) else { return Ok(NOTHING) };
+                if !matches!(outcome, Err(OperatorError { definite: false, .. })) {
+                    self.outcomes.promotions.remove(number);
+                }
                 return match outcome {
                     Ok(peers) => self.acknowledged(&request, peers),
                     Err(OperatorError { definite: true, why }) => {
@@ -160,13 +176,13 @@ impl Membership {
             }
             NodeEvent::Applied { index, request, .. } => {
                 let number = self.outcomes.proposed.get(&request.0);
-                self.outcomes.entries.extend(number.map(|number| (index.0, *number)));
+                self.outcomes.entries.extend(number.map(|number| (index.0, (*number, request.0))));
                 Ok(NOTHING)
             }
             NodeEvent::ConfChangeApplied { index, voters, learners, valid } => {
                 let counts = self.conf_change_applied(node, index.0, Config::new(voters, learners), *valid)?;
                 match self.outcomes.entries.get(&index.0).copied().filter(|_| *valid) {
-                    Some(number) => {
+                    Some((number, _)) => {
                         self.outcomes.applied.insert(number, index.0);
                         Ok(counts + self.outcomes.check(number)?)
                     }
@@ -292,12 +308,32 @@ impl Membership {
 }
 
 impl Outcomes {
-    /// Reports a request that was definitely rejected but took effect.
+    fn promotion_accepted(&mut self, request: u64, learner: u64) {
+        let mut open = self.promotions.iter().filter(|(_, member)| **member == learner);
+        if let (Some((number, _)), None) = (open.next(), open.next()) {
+            self.proposed.insert(request, *number);
+        }
+    }
+
+    fn passed_on(&mut self, request: u64) -> Finding {
+        let Some(number) = self.proposed.get(&request) else { return Ok(NOTHING) };
+        self.passed_on.insert(request);
+        self.check(*number)
+    }
+
+    /// Reports a request that was definitely rejected but took effect, or still may.
     fn check(&self, number: u64) -> Finding {
-        let (Some(index), Some(why)) = (self.applied.get(&number), self.rejected.get(&number)) else {
-            return Ok(NOTHING);
+        let Some(why) = self.rejected.get(&number) else { return Ok(NOTHING) };
+        let subject = format!("the operator's request {number}");
+        if let Some(index) = self.applied.get(&number) {
+            let got = format!("conf change {index} makes it");
+            return Violation::new(subject, format!("no effect: {why}"), got).at_index(*index).report();
+        }
+        let is_open = |request: &u64| {
+            self.proposed[request] == number && !self.entries.values().any(|entry| *entry == (number, *request))
         };
-        let (expected, got) = (format!("no effect: {why}"), format!("conf change {index} makes it"));
-        Violation::new(format!("the operator's request {number}"), expected, got).at_index(*index).report()
+        check(!self.passed_on.iter().any(is_open), || {
+            Violation::new(subject, "an error that leaves the outcome open, as the change has left its member", &**why)
+        })
     }
 }

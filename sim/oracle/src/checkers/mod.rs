@@ -10,8 +10,8 @@
 //!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`, `queues`.
 //! - The answers to other clients, if the members are real processes: `revisions`.
 //! - The experiments that faults run beside the cluster: `trials`, `copies`.
-//! - Timing: `bounded_latency`, `availability`, `recovery`, `failed_calls`. In a scenario that breaks the cluster on
-//!   purpose, `expected_outage` runs.
+//! - Timing: `bounded_latency`, `quiet_cluster`, `handovers`, `availability`, `recovery`, `failed_calls`. In a scenario
+//!   that breaks the cluster on purpose, `expected_outage` runs.
 //!
 //! The tests show that each checker can fail: they change one event of a correct history and expect a violation.
 //!
@@ -26,6 +26,7 @@ mod durability;
 pub(crate) mod election_safety;
 mod expected_outage;
 mod failed_calls;
+mod handovers;
 mod key_linearizability;
 mod leases;
 mod log_matching;
@@ -33,6 +34,7 @@ mod membership;
 mod own_writes;
 mod preconditions;
 mod queues;
+mod quiet_cluster;
 mod quorums;
 mod raft_rules;
 mod recovery;
@@ -69,6 +71,11 @@ pub struct CheckerConfig {
     pub latency_bound_ms: u64,
     /// The maximum number of calls that may fail. `None` if there is no limit.
     pub failed_calls_max: Option<u64>,
+    pub delays: Delays,
+    /// Whether the delays are constant, and calls must take no longer than the delays explain.
+    pub is_exact: bool,
+    /// The most bytes that the clients' unanswered writes may have together.
+    pub load_bytes: u64,
     pub limits: Limits,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
@@ -103,6 +110,28 @@ pub struct CheckerConfig {
     pub expected_outcome: ExpectedOutcome,
 }
 
+/// The mean times that the simulated world takes while no fault is active, in nanoseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Delays {
+    /// The latency from one member to another.
+    pub peer_ns: u64,
+    /// The latency from a client to a member.
+    pub client_ns: u64,
+    pub sync_ns: u64,
+    /// The time of one turn of a member's event loop, and of one computation on another thread.
+    pub processor_ns: u64,
+}
+
+impl Delays {
+    /// The time that members may spend on one call, beside the time of its messages. A write may wait for the batch
+    /// before it, for a new WAL segment and for the installation of a checkpoint, and each of them syncs several times.
+    pub fn work_ns(&self) -> u64 {
+        /// The time for the writes and the changes of directories between the syncs.
+        const OTHER_IO_NS: u64 = 1_500_000;
+        10 * (self.sync_ns + self.processor_ns) + OTHER_IO_NS
+    }
+}
+
 /// The amount of history that the leader keeps when it compacts by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
@@ -114,6 +143,15 @@ impl CheckerConfig {
     /// The longest that a member waits on a silent connection to a peer.
     fn peer_silence_ms(&self) -> u64 {
         self.limits.peer_read_timeout_ms.max(self.limits.peer_connect_timeout_ms + self.election_ms)
+    }
+
+    /// Whether a cluster without faults meets every timeout of its members with room to spare, and all members follow
+    /// today's rules. The delays of the world vary exponentially, so they must be far below the election timeout.
+    fn is_orderly(&self) -> bool {
+        let Delays { peer_ns, sync_ns, processor_ns, .. } = self.delays;
+        let is_fast = 25 * peer_ns.max(sync_ns).max(processor_ns) <= self.election_ms * 1_000_000;
+        let has_patience = self.limits.peer_read_timeout_ms >= self.election_ms;
+        (self.is_exact || is_fast && has_patience) && self.has_services && !self.has_earlier_release
     }
 
     fn model(&self) -> Model {
@@ -131,7 +169,7 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 /// Reports show violations in the order of this list. The list begins with the most convincing evidence: a value that a
 /// client read and that no correct store returns. Contradictions in the log, which only an expert can judge, come
 /// later.
-pub const CHECKERS: [(&str, Make); 26] = [
+pub const CHECKERS: [(&str, Make); 28] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
     ("serializable_reads", |config| make(serializable_reads::SerializableReads::new(config.has_services))),
@@ -145,7 +183,7 @@ pub const CHECKERS: [(&str, Make); 26] = [
     ("trials", |_| make(trials::Trials)),
     ("copies", |config| make(copies::Copies::new(config)).filter(|_| config.has_copies)),
     ("durability", |_| make(durability::Durability::default())),
-    ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
+    ("state_machine_safety", |config| make(state_machine_safety::StateMachineSafety::new(config))),
     ("log_matching", |_| make(log_matching::LogMatching::default())),
     ("election_safety", |_| make(election_safety::ElectionSafety::default())),
     ("raft_rules", |config| make(raft_rules::RaftRules::new(config))),
@@ -154,6 +192,8 @@ pub const CHECKERS: [(&str, Make); 26] = [
     ("membership", |config| make(membership::Membership::new(config))),
     ("queues", |config| make(queues::Queues(config.limits))),
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
+    ("quiet_cluster", |config| make(quiet_cluster::QuietCluster::new(config)).filter(|_| config.is_orderly())),
+    ("handovers", |config| make(handovers::Handovers::new(config)).filter(|_| config.is_orderly())),
     ("availability", |config| match config.expected_outcome {
         ExpectedOutcome::Converges => make(availability::Availability::new(config)),
         _ => None,
@@ -170,9 +210,10 @@ pub const CHECKERS: [(&str, Make); 26] = [
 ];
 
 /// The checkers that are left out of the results if they had nothing to check. These checkers look only at events that
-/// certain faults record, or at messages that a member need not send. A scenario that needs those events must require
-/// them itself.
-const OPTIONAL: [&str; 5] = ["watch_progress", "queues", "trials", "copies", "preconditions"];
+/// certain faults record, at messages that a member need not send, or at times without faults. A scenario that needs
+/// those events must require them itself.
+const OPTIONAL: [&str; 7] =
+    ["watch_progress", "queues", "trials", "copies", "preconditions", "quiet_cluster", "handovers"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))

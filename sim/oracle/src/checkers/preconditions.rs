@@ -53,7 +53,7 @@ impl Checker for Preconditions {
     fn observe(&mut self, event: &Stamped) -> Finding {
         match &event.event {
             Event::Started { node, member } => self.members.started(*node, *member),
-            Event::Accepted { node, change, connected } => return self.accepted(*node, change, connected),
+            Event::Accepted { node, change, connected, .. } => return self.accepted(*node, change, connected),
             Event::WrongDirectory { node, known_to } => {
                 let member = &mut self.members[*node];
                 member.known_to = known_to.iter().copied().map(MemberId).collect();

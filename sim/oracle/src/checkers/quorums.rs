@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use detcd_history::{
     Event, Nanos, NodeNumber, OpId, Outcome, Request, Stamped,
-    node::{MemberId, NodeEvent},
+    node::{MemberId, MessageKind, NodeEvent},
 };
 
 use super::{
@@ -144,19 +144,20 @@ impl Quorums {
         member.view.observe(event);
         match event {
             NodeEvent::RoleChanged { .. } => member.heard.clear(),
-            NodeEvent::Sent { to, kind: "heartbeat_response" | "read_index", .. } => {
+            NodeEvent::Sent { to, kind: MessageKind::HeartbeatResponse | MessageKind::ReadIndex, .. } => {
                 self.vouched.insert([own, *to], now);
             }
             NodeEvent::Received { from, kind, term, .. }
-                if *kind == "read_index" || *kind == "heartbeat_response" && member.view.leads_in == Some(term.0) =>
+                if *kind == MessageKind::ReadIndex
+                    || *kind == MessageKind::HeartbeatResponse && member.view.leads_in == Some(term.0) =>
             {
                 member.heard.extend(self.vouched.get(&[*from, own]).map(|vouched| (*from, *vouched)));
             }
-            NodeEvent::Sent { to, kind: "read_index_response", .. } => {
+            NodeEvent::Sent { to, kind: MessageKind::ReadIndexResponse, .. } => {
                 member.confirm(now);
                 self.passed_on.insert([own, *to], member.confirmed);
             }
-            NodeEvent::Received { from, kind: "read_index_response", .. } => {
+            NodeEvent::Received { from, kind: MessageKind::ReadIndexResponse, .. } => {
                 member.confirmed = self.passed_on.get(&[*from, own]).copied().unwrap_or_default().max(member.confirmed);
             }
             NodeEvent::ReadConfirmed { .. } => member.confirm(now),

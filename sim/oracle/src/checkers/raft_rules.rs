@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_history::{
     Event, Nanos, NodeNumber, Stamped,
-    node::{MemberId, NodeEvent, Role},
+    node::{MemberId, MessageKind, NodeEvent, Role},
 };
 
 use super::{
@@ -35,6 +35,7 @@ use super::{
         per_node::PerMember,
     },
 };
+use crate::describe;
 
 /// The number of ticks by which an election timeout may end early, counted from the last message. Two ticks may come
 /// right after a message: one that is due, and one that was queued together with the message.
@@ -99,7 +100,7 @@ struct Member {
 #[derive(Clone, Copy, Default)]
 struct Disk {
     term: u64,
-    vote: u64,
+    vote: Option<MemberId>,
     commit: u64,
     /// The disk has the member's log up to this index.
     last: u64,
@@ -181,7 +182,7 @@ impl RaftRules {
                 let terms: Vec<_> = terms.collect();
                 let is_conf_change = |(index, term): &(u64, &u64)| self.conf_changes.contains(&(*index, **term));
                 let conf_changes = (1..).zip(&terms).filter(is_conf_change).map(|(index, _)| index).collect();
-                let disk = Disk { term: term.0, vote: vote.0, commit: commit.0, last: terms.len() as u64 };
+                let disk = Disk { term: term.0, vote: *vote, commit: commit.0, last: terms.len() as u64 };
                 let (voters, commit, written, durable) = (members.voters.clone(), commit.0, disk, disk);
                 *member = Member { terms, conf_changes, voters, commit, written, durable, ..Member::default() };
                 member.removed.clone_from(&members.removed);
@@ -200,7 +201,7 @@ impl RaftRules {
             NodeEvent::PersistStarted { persist, term, vote, commit, last, snapshot } => {
                 let before = member.written;
                 let last = last.or(*snapshot).map_or(before.last, |(index, _)| index.0);
-                member.written = Disk { term: term.0, vote: vote.0, commit: commit.0, last };
+                member.written = Disk { term: term.0, vote: *vote, commit: commit.0, last };
                 member.pending.push_back(Batch { persist: persist.0, disk: member.written });
                 return self.check_conf_changes_on_disk(node, persist.0, before.commit, last);
             }
@@ -216,14 +217,14 @@ impl RaftRules {
                 member.removed.clone_from(&members.removed);
             }
             NodeEvent::Received { kind, term, from, rejects, .. } => {
-                self.received(node, kind, from.0, term.0, *rejects, at)
+                self.received(node, *kind, from.0, term.0, *rejects, at)
             }
             NodeEvent::Committed { index } => return self.committed(node, index.0),
             NodeEvent::Sent { kind, term, to, rejects, .. } => {
-                let votes = kind.ends_with("vote_response") && !rejects;
-                let counts = if votes { self.voted(node, to.0, kind, term.0)? } else { NOTHING };
-                let names_later_term = kind.starts_with("pre_vote");
-                return Ok(counts + if names_later_term { NOTHING } else { self.sent(node, event, kind, term.0)? });
+                let votes = kind.answers_vote() && !rejects;
+                let counts = if votes { self.voted(node, to.0, *kind, term.0)? } else { NOTHING };
+                let names_later_term = kind.is_about_pre_vote();
+                return Ok(counts + if names_later_term { NOTHING } else { self.sent(node, event, *kind, term.0)? });
             }
             NodeEvent::Acknowledged { index, .. } if member.conf_changes.contains(&index.0) => {
                 return Ok(
@@ -263,43 +264,43 @@ impl RaftRules {
         }
     }
 
-    fn received(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, rejects: bool, at: Nanos) {
+    fn received(&mut self, node: NodeNumber, kind: MessageKind, from: u64, term: u64, rejects: bool, at: Nanos) {
         let member = &mut self.members[node];
         match kind {
-            "heartbeat" | "append" if member.removed.contains(&MemberId(from)) => {}
-            "heartbeat" | "append" if term == member.written.term => {
+            MessageKind::Heartbeat | MessageKind::Append if member.removed.contains(&MemberId(from)) => {}
+            MessageKind::Heartbeat | MessageKind::Append if term == member.written.term => {
                 member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
-                if kind == "heartbeat" {
+                if kind == MessageKind::Heartbeat {
                     member.heartbeat_at = member.heard_at;
                 }
             }
-            "vote" | "pre_vote" => self.asked(node, kind, from, term, at),
-            "timeout_now" => drop(self.successors.insert((self.members.id(node), term + 1))),
+            MessageKind::Vote | MessageKind::PreVote => self.asked(node, kind, from, term, at),
+            MessageKind::TimeoutNow => drop(self.successors.insert((self.members.id(node), term + 1))),
             // A granted pre-vote names a term that has not begun.
-            "pre_vote_response" if !rejects => {}
+            MessageKind::PreVoteResponse if !rejects => {}
             _ => member.hear_of_term(term),
         }
     }
 
     /// Records that the member receives a request for a vote or a pre-vote.
-    fn asked(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, at: Nanos) {
+    fn asked(&mut self, node: NodeNumber, kind: MessageKind, from: u64, term: u64, at: Nanos) {
         let is_successor = self.successors.contains(&(from, term));
         let hears = self.is_recent(node, self.members[node].heard_at, at);
         let member = &mut self.members[node];
-        let is_repeated = (member.written.term, member.written.vote) == (term, from);
+        let is_repeated = (member.written.term, member.written.vote) == (term, Some(MemberId(from)));
         *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor && !is_repeated;
-        if is_successor || kind == "vote" && !hears {
+        if is_successor || kind == MessageKind::Vote && !hears {
             member.hear_of_term(term);
         }
     }
 
     /// Checks a vote or a pre-vote that the member grants.
-    fn voted(&mut self, node: NodeNumber, to: u64, kind: &str, term: u64) -> Finding {
+    fn voted(&mut self, node: NodeNumber, to: u64, kind: MessageKind, term: u64) -> Finding {
         if self.members[node].must_reject.get(&(to, term)).copied().unwrap_or(false) {
             let (does, expected) = (format!("sends {kind} to {to:x}"), "no vote while a leader is alive".to_owned());
             return broken(node, does, expected, "it heard from its leader when it was asked".to_owned());
         }
-        let votes = if kind == "pre_vote_response" { &mut self.pre_votes } else { &mut self.votes };
+        let votes = if kind == MessageKind::PreVoteResponse { &mut self.pre_votes } else { &mut self.votes };
         votes.entry((to, term)).or_default().insert(self.members.id(node));
         Ok(CHECKED)
     }
@@ -330,7 +331,7 @@ impl RaftRules {
         Ok(CHECKED)
     }
 
-    fn sent(&mut self, node: NodeNumber, event: &NodeEvent, kind: &str, term: u64) -> Finding {
+    fn sent(&mut self, node: NodeNumber, event: &NodeEvent, kind: MessageKind, term: u64) -> Finding {
         let NodeEvent::Sent { to, index, commit, rejects, .. } = event else { unreachable!("called for this only") };
         let (id, durable) = (self.members.id(node), self.members[node].durable);
         let does = || format!("sends {kind} of term {term} to {:x}", to.0);
@@ -339,27 +340,27 @@ impl RaftRules {
             return broken(node, does(), format!("term {term} on its own disk"), got);
         }
         let vote = match kind {
-            "vote" => Some(id),
-            "vote_response" if !rejects => Some(to.0),
+            MessageKind::Vote => Some(id),
+            MessageKind::VoteResponse if !rejects => Some(to.0),
             _ => None,
         };
         // A member that has a later term on its disk never votes in the message's term again, so the vote is checked
         // only if the terms are equal.
         if let Some(vote) = vote
             && durable.term == term
-            && durable.vote != vote
+            && durable.vote != Some(MemberId(vote))
         {
-            let got = format!("its disk has a vote for {:x} in term {}", durable.vote, durable.term);
+            let got = format!("its disk has {} in term {}", describe::vote(durable.vote), durable.term);
             return broken(node, does(), format!("its vote for {vote:x} on its own disk"), got);
         }
         // An acknowledgement from a past term is not checked, because the leader that it goes to no longer has any
         // authority.
         let is_present = term >= self.members[node].written.term;
-        if kind == "append_response" && !rejects && is_present && index.0 > durable.last {
+        if kind == MessageKind::AppendResponse && !rejects && is_present && index.0 > durable.last {
             let (expected, got) = (format!("entry {index} on its own disk"), format!("entries up to {}", durable.last));
             return broken_at(index.0, node, does(), expected, got);
         }
-        if ["append", "heartbeat"].contains(&kind) {
+        if [MessageKind::Append, MessageKind::Heartbeat].contains(&kind) {
             return self.told(node, does(), commit.0);
         }
         Ok(CHECKED)

@@ -6,21 +6,33 @@
 //! digest that was read from a file proves nothing about the rest of the file. An entry that is only previewed (see
 //! `docs/internals/large-requests.md`) has no digest, but must agree in everything else.
 //!
-//! What it does not see: damage in a store that the member's digest does not cover, until the member next starts or
-//! installs a snapshot. If clients read the damaged data, `strict_serializability` and `serializable_reads` report it.
+//! After each step in which a member has applied entries, its leases and their keys, its alarms, users, roles and
+//! members are compared with the model's, whether the commands have succeeded or failed. So a wrong row is found even
+//! if no call ever reads it.
+//!
+//! What it does not see: a wrong row that a later entry of the same step repairs; and damage in a store that the
+//! member's digest does not cover, until the member next starts or installs a snapshot. If clients read the damaged
+//! data, `strict_serializability` and `serializable_reads` report it.
 use std::collections::BTreeMap;
 
 use detcd_history::{Content, Event, NodeNumber, Stamped, node::NodeEvent};
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-    log_replay::LogReplay,
-    per_node::PerNode,
+use super::{
+    CheckerConfig,
+    shared::{
+        expected_tables::ExpectedTables,
+        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+        log_replay::LogReplay,
+        per_node::PerNode,
+    },
 };
 
-#[derive(Default)]
 pub struct StateMachineSafety {
     replay: LogReplay,
+    tables: ExpectedTables,
+    /// Whether each node has reported its recovery since it started. A process that is in a cluster of its own does
+    /// not.
+    is_observed: PerNode<bool>,
     /// Whether the replay has failed, so that the content of stores can no longer be checked.
     is_replay_broken: bool,
     /// The state after each index. Index 1 is at position 0.
@@ -43,12 +55,22 @@ struct AppliedState {
 
 impl Checker for StateMachineSafety {
     fn observe(&mut self, event: &Stamped) -> Finding {
-        self.is_replay_broken |= self.replay.observe(event).is_err();
+        match self.replay.observe(event) {
+            Ok(Some(entry)) if !self.is_replay_broken => self.tables.follow(&entry, &self.replay.model),
+            result => self.is_replay_broken |= result.is_err(),
+        }
         match &event.event {
             Event::Store { node, revision, compacted, content } if !self.is_replay_broken => {
                 return self.store(*node, *revision, *compacted, *content);
             }
-            Event::Started { node, .. } => self.applied[*node] = 0,
+            Event::Tables { node, index, tables } if self.is_observed[*node] => {
+                return self.tables.check(*node, *index, tables);
+            }
+            Event::Accepted { request, change, member, .. } => self.tables.accepted(*request, change, *member),
+            Event::Started { node, .. } => {
+                self.applied[*node] = 0;
+                self.is_observed[*node] = false;
+            }
             Event::Node { node, event } => return self.node_event(*node, event),
             _ => {}
         }
@@ -57,9 +79,29 @@ impl Checker for StateMachineSafety {
 }
 
 impl StateMachineSafety {
+    pub fn new(config: &CheckerConfig) -> StateMachineSafety {
+        let replay = LogReplay::new(config.model());
+        StateMachineSafety {
+            tables: ExpectedTables::new(config, &replay.model),
+            replay,
+            is_observed: PerNode::default(),
+            is_replay_broken: false,
+            states: Vec::new(),
+            applied: PerNode::default(),
+            previews: BTreeMap::new(),
+        }
+    }
+
     fn node_event(&mut self, node: NodeNumber, event: &NodeEvent) -> Finding {
         match event {
-            NodeEvent::Recovered { applied, digest, .. } => self.continued(node, "starts from", applied.0, digest.0),
+            NodeEvent::Recovered { applied, digest, .. } => {
+                self.is_observed[node] = true;
+                self.continued(node, "starts from", applied.0, digest.0)
+            }
+            NodeEvent::ConfChangeApplied { index, valid, .. } => {
+                let request = self.states.get(index.0 as usize - 1).map_or(0, |state| state.request);
+                self.tables.conf_change(node, index.0, request, *valid)
+            }
             NodeEvent::SnapshotInstalled { index, digest, .. } => self.continued(node, "installs", index.0, digest.0),
             NodeEvent::Applied { index, term, request, revision, digest } => {
                 let (term, request, revision, digest) = (term.0, request.0, revision.0, digest.0);

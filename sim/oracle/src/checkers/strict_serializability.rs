@@ -8,6 +8,8 @@
 //! - An acknowledged write is applied once, at the index that the member reports. A write that definitely failed is
 //!   never applied, unless the model refuses it at that index with the same error. A write with an unknown outcome is
 //!   applied once or never.
+//! - A write that has left its member does not fail for certain before it is applied, even if it is lost in the end.
+//!   The member cannot know that.
 //!
 //! A client that reads an old revision may still get the right value. Such a violation is reported only at the end of
 //! the run, and only if the checker finds no other violation, because a wrong value is better evidence.
@@ -63,6 +65,8 @@ struct Call {
     applied: Option<Applied>,
     /// The error of a write that has definitely failed, and so must not take effect.
     failed: Option<String>,
+    /// Whether the member has forwarded the write, or has begun to write it to its log.
+    is_passed_on: bool,
 }
 
 struct Applied {
@@ -110,8 +114,16 @@ impl StrictSerializability {
                     let (node, request, newest_before) = (*node, request.clone(), self.newest);
                     let compacted_before = self.compacted;
                     let called = event.sequence;
-                    let call =
-                        Call { node, request, called, newest_before, compacted_before, applied: None, failed: None };
+                    let call = Call {
+                        node,
+                        request,
+                        called,
+                        newest_before,
+                        compacted_before,
+                        applied: None,
+                        failed: None,
+                        is_passed_on: false,
+                    };
                     self.calls.insert(*op, call);
                 }
                 Ok(NOTHING)
@@ -125,6 +137,7 @@ impl StrictSerializability {
                 }
                 Ok(NOTHING)
             }
+            Event::PassedOn { request, .. } => self.passed_on(*request),
             Event::Started { node, member } => {
                 self.members[*node] = *member;
                 Ok(NOTHING)
@@ -275,6 +288,17 @@ impl StrictSerializability {
         Ok(NOTHING)
     }
 
+    fn passed_on(&mut self, request: u64) -> Finding {
+        let Some((op, call)) = self.replay.op(request).and_then(|op| Some((op, self.calls.get_mut(&op)?))) else {
+            return Ok(NOTHING);
+        };
+        call.is_passed_on = true;
+        match &call.failed {
+            Some(why) if call.applied.is_none() => call.check_failure(op, why),
+            _ => Ok(NOTHING),
+        }
+    }
+
     fn must_not_apply(&mut self, op: OpId, why: String) -> Finding {
         let Some(call) = self.calls.get_mut(&op) else { return Ok(NOTHING) };
         let finding = call.check_failure(op, &why);
@@ -295,10 +319,17 @@ impl StrictSerializability {
 }
 
 impl Call {
-    /// Checks a write that definitely failed. The write must not be applied, unless the model refuses it with the same
-    /// error when it is applied.
+    /// Checks a write that definitely failed. The write must not have left its member, unless it is applied and the
+    /// model refuses it there with the same error.
     fn check_failure(&self, op: OpId, why: &str) -> Finding {
-        let Some(Applied { index, revision, answer, .. }) = &self.applied else { return Ok(NOTHING) };
+        let Some(Applied { index, revision, answer, .. }) = &self.applied else {
+            let expected = "an error that leaves the outcome open, as the write has left its member";
+            return if self.is_passed_on {
+                violation(op, self, expected.into(), why.into()).report()
+            } else {
+                Ok(NOTHING)
+            };
+        };
         let expected = match answer {
             Err(refusal) if Refusal::of(why) == Some(*refusal) => return Ok(CHECKED),
             Err(refusal) => refusal.to_string(),

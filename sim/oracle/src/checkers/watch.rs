@@ -250,7 +250,7 @@ impl Member {
     fn observe_start(&mut self, now: Nanos, event: &NodeEvent) {
         match event {
             NodeEvent::Recovered { term, .. } => self.is_new = term.0 <= 1,
-            NodeEvent::RoleChanged { leader, .. } => self.has_known_leader |= leader.0 != 0,
+            NodeEvent::RoleChanged { leader, .. } => self.has_known_leader |= leader.is_some(),
             NodeEvent::Serving if self.is_new => (self.is_new, self.caught_up_at) = (false, now),
             _ => {}
         }

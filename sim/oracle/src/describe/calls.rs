@@ -117,7 +117,8 @@ pub fn token(token: &Option<Token>) -> String {
     match token {
         None => String::new(),
         Some(Token { login: 0, .. }) => " with a forged token".into(),
-        Some(Token { user, login }) => format!(" as {user} (token of {})", OpId(*login)),
+        Some(Token { login, near_miss: Some(_), .. }) => format!(" with a near miss of the token of {}", OpId(*login)),
+        Some(Token { user, login, .. }) => format!(" as {user} (token of {})", OpId(*login)),
     }
 }
 

@@ -66,6 +66,9 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Accepted { node, change, .. } => {
             (Subject::Node(*node), format!("agrees to {}", operator_request(change)))
         }
+        Event::PassedOn { node, request } => (Subject::Node(*node), format!("passes request {request:x} on")),
+        Event::AskedToStop { node } => (Subject::Node(*node), "is asked to stop".into()),
+        Event::Tables { node, index, .. } => (Subject::Node(*node), format!("shows its tables after entry {index}")),
         Event::Queued { node, queue, waiting } => {
             (Subject::Node(*node), format!("has over {waiting} {}", self::queue(*queue)))
         }
@@ -79,12 +82,10 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Exited { node, kind } => (Subject::Node(*node), format!("ends by itself: {kind:?}")),
         Event::OwnCluster { node } => (Subject::Node(*node), "is in a cluster of its own".into()),
         Event::Tampered { node, damage } => (Subject::Node(*node), self::damage(*damage).into()),
-        Event::Unsynced { node, persist, what } => {
-            let text = format!(
-                "reports batch {persist} as durable, but a power loss could still take a part of its log: {what}"
-            );
-            (Subject::Node(*node), text)
-        }
+        Event::Unsynced { node, persist, what } => (
+            Subject::Node(*node),
+            format!("reports batch {persist} as durable, but a power loss could still take a part of its log: {what}"),
+        ),
         Event::Store { node, revision, .. } => (Subject::Node(*node), format!("has a store with revision {revision}")),
         Event::OperatorCall { change, node, what } => {
             (Subject::Operator, format!("change {change} asks {node} to {}", operator_request(what)))
@@ -234,8 +235,10 @@ fn node_event(event: &NodeEvent) -> String {
         NodeEvent::RoleChanged { role: Role::PreCandidate, term, .. } => {
             format!("is a pre-candidate in term {}", term.0)
         }
-        NodeEvent::RoleChanged { term, leader: MemberId(0), .. } => format!("knows no leader in term {}", term.0),
-        NodeEvent::RoleChanged { term, leader, .. } => format!("follows {:x} in term {}", leader.0, term.0),
+        NodeEvent::RoleChanged { term, leader: None, .. } => format!("knows no leader in term {}", term.0),
+        NodeEvent::RoleChanged { term, leader: Some(leader), .. } => {
+            format!("follows {:x} in term {}", leader.0, term.0)
+        }
         NodeEvent::Proposed { request, .. } => {
             format!("proposes request {:x}", request.0)
         }
@@ -252,7 +255,7 @@ fn node_event(event: &NodeEvent) -> String {
             format!("writes batch {}: term {}, {vote}, committed to {}{parts}", persist.0, term.0, commit.0)
         }
         NodeEvent::Persisted { persist } => format!("reports batch {} as durable", persist.0),
-        NodeEvent::Sent { to, kind, term, index, commit, rejects } => {
+        NodeEvent::Sent { to, kind, term, index, commit, rejects, .. } => {
             format!("sends {kind} to {:x}{}", to.0, message(term.0, index.0, commit.0, *rejects))
         }
         NodeEvent::Received { from, kind, term, index, rejects } => {
@@ -382,8 +385,8 @@ pub fn entries(before: u64, last: u64, term: u64) -> String {
     }
 }
 
-fn vote(vote: MemberId) -> String {
-    if vote.0 == 0 { "no vote".into() } else { format!("vote for {:x}", vote.0) }
+pub fn vote(vote: Option<MemberId>) -> String {
+    vote.map_or_else(|| "no vote".into(), |vote| format!("vote for {vote}"))
 }
 
 /// Formats a trace id, such as `c4#6` for a client's call or `change 2` for an operator's call.
@@ -441,7 +444,7 @@ fn watch(WatcherId(watcher): WatcherId, what: &Watched) -> String {
     }
 }
 
-fn operator_request(what: &OperatorRequest) -> String {
+pub fn operator_request(what: &OperatorRequest) -> String {
     match what {
         OperatorRequest::Add { url, learner: true } => format!("add the learner {url}"),
         OperatorRequest::Add { url, .. } => format!("add the voter {url}"),
@@ -469,7 +472,7 @@ mod tests {
             assert_eq!(format!("{subject} {text}"), expected);
         }
         let node = |event| Event::Node { node: NodeNumber(3), event };
-        let (term, index, leader) = (Term(8), Index(7), MemberId(0xab));
+        let (term, index, leader) = (Term(8), Index(7), Some(MemberId(0xab)));
         check(&node(NodeEvent::RoleChanged { role: Role::Follower, term, leader }), "n3 follows ab in term 8");
         let (request, revision) = (RequestId(255), Revision(5));
         let applied = NodeEvent::Applied { index, term, request, revision, digest: Default::default() };

@@ -7,5 +7,7 @@ pub mod names;
 
 pub use self::{
     calls::{answer, body, difference, identity, key, keys, request, result, token, value, watched},
-    events::{Subject, entries, event, id_of_fault, nodes_of_fault, queue, targets_of_fault, trace},
+    events::{
+        Subject, entries, event, id_of_fault, nodes_of_fault, operator_request, queue, targets_of_fault, trace, vote,
+    },
 };

@@ -14,12 +14,14 @@
 //! | `watch.rs` | the events of a watch |
 //! | `concurrency.rs` | locks and elections |
 //! | `maintenance.rs`, `hash.rs` | status, health, members, backups, hashes |
+//! | `members.rs` | conf changes |
 //! | `users.rs`, `access.rs` | users and roles; who may make which request |
 mod access;
 pub mod concurrency;
 mod hash;
 mod kv;
 mod maintenance;
+pub mod members;
 mod refusal;
 mod store;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Users and roles, and the calls that change and show them.
 use std::collections::{BTreeMap, BTreeSet};
 
-use detcd_history::{Auth, Body, Keys, NO_END, Permission, ROOT, Text};
+use detcd_history::{Auth, Body, Keys, NO_END, Permission, ROOT, Text, UserTable};
 
 use super::Refusal;
 
@@ -72,16 +72,23 @@ impl Users {
             Auth::GetUser(user) => {
                 Body::Names(self.users.get(user).ok_or(Refusal::UserNotFound)?.roles.iter().cloned().collect())
             }
-            Auth::GetRole(role) => {
-                let granted = self.roles.get(role).ok_or(Refusal::RoleNotFound)?;
-                let keys = Keys { start: "".into(), end: Some(NO_END.into()) };
-                let everything = vec![Permission { keys, reads: true, writes: true }];
-                Body::Permissions(if &**role == ROOT { everything } else { granted.clone() })
-            }
+            Auth::GetRole(role) => Body::Permissions(listed(role, self.roles.get(role).ok_or(Refusal::RoleNotFound)?)),
             Auth::Users => Body::Names(self.users.keys().cloned().collect()),
             Auth::Roles => Body::Names(self.roles.keys().cloned().collect()),
             _ => unreachable!("{request:?} changes something"),
         })
+    }
+
+    /// Everything about users and roles that root can ask for.
+    pub fn table(&self) -> UserTable {
+        let user = |(name, user): (&Text, &User)| (name.clone(), user.roles.iter().cloned().collect());
+        let role = |(name, granted): (&Text, &Vec<Permission>)| (name.clone(), listed(name, granted));
+        UserTable {
+            is_enabled: self.is_enabled,
+            revision: self.revision,
+            users: self.users.iter().map(user).collect(),
+            roles: self.roles.iter().map(role).collect(),
+        }
     }
 
     fn enable(&mut self) -> Result<(), Refusal> {
@@ -153,6 +160,12 @@ impl Users {
     fn role(&mut self, name: &Text) -> Result<&mut Vec<Permission>, Refusal> {
         self.roles.get_mut(name).ok_or(Refusal::RoleNotFound)
     }
+}
+
+/// The permissions that are listed for a role. The role root has them all, whatever it was granted.
+fn listed(role: &str, granted: &[Permission]) -> Vec<Permission> {
+    let keys = Keys { start: "".into(), end: Some(NO_END.into()) };
+    if role == ROOT { vec![Permission { keys, reads: true, writes: true }] } else { granted.to_vec() }
 }
 
 pub(super) fn require(holds: bool, otherwise: Refusal) -> Result<(), Refusal> {

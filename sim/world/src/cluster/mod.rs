@@ -348,8 +348,10 @@ impl Cluster {
 
     /// Asks the process to stop, as SIGTERM does. It ends by itself, with [`ExitKind::Stopped`].
     pub fn ask_to_stop(&self, number: NodeNumber) {
-        if let Some(stop) = self.node(number).state.lock().stop.take() {
-            let _ = stop.send(()); // The process may have ended.
+        let stop = self.node(number).state.lock().stop.take();
+        // Sending fails if the process has ended.
+        if stop.is_some_and(|stop| stop.send(()).is_ok()) {
+            self.observer.process_asked_to_stop(number);
         }
     }
 

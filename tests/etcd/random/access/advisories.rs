@@ -65,7 +65,7 @@ fn check(denied: Vec<Call>, permitted: Vec<Call>) {
     for request in data.chain(users.map(Request::Auth)) {
         assert_eq!(comparison.call(&Call::Request(request), &None).unwrap().trouble(), None);
     }
-    let token = Some(Token { user: USER.into(), login: comparison.op().0 });
+    let token = Some(Token::new(USER.into(), comparison.op().0));
     for (calls, expected) in [(denied, Some(Some(Refusal::PermissionDenied))), (permitted, None)] {
         for call in calls {
             let outcome = comparison.call(&call, &token).unwrap_or_else(|difference| panic!("{difference}"));

@@ -437,7 +437,7 @@ fn recovered(entries: u64) -> Recovered {
     let entry = |index| eraftpb::Entry { index, term: 1, data: data.clone(), ..eraftpb::Entry::default() };
     let more = (recovered.last().0 + 1..=last).map(entry);
     recovered.entries.extend(more);
-    recovered.hard_state = HardState { term: Term(1), vote: MemberId(0), commit: Index(last) };
+    recovered.hard_state = HardState { term: Term(1), vote: None, commit: Index(last) };
     recovered
 }
 

@@ -177,6 +177,11 @@ enum Step {
     Remove(u64),
     Transfer(u64),
     Unreachable(u64),
+    /// Receive a snapshot with this message. It matches the message if that is possible.
+    Snapshot(Template),
+    SnapshotSent(u64, bool),
+    Renew,
+    Stop,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -189,6 +194,10 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (1u64..4).prop_map(Step::Remove),
         1 => (1u64..4).prop_map(Step::Transfer),
         1 => (0u64..5).prop_map(Step::Unreachable),
+        3 => template().prop_map(Step::Snapshot),
+        1 => (0u64..5, any::<bool>()).prop_map(|(to, delivered)| Step::SnapshotSent(to, delivered)),
+        1 => Just(Step::Renew),
+        1 => Just(Step::Stop),
     ]
 }
 
@@ -208,7 +217,30 @@ impl TestMember {
             Step::Remove(id) => self.step_all([removal(3, id)]),
             Step::Transfer(to) => self.step_all([Input::Transfer { ticket: Ticket(4), to: MemberId(to) }]),
             Step::Unreachable(id) => self.step_all([Input::Unreachable(MemberId(id))]),
+            Step::Snapshot(template) => self.receive_snapshot(template),
+            Step::SnapshotSent(to, delivered) => self.step_all([Input::SnapshotSent { to: MemberId(to), delivered }]),
+            Step::Renew => {
+                let request =
+                    LeaseRequest { ticket: Ticket(5), id: LeaseId(1), renews: true, received: Millis(self.now) };
+                self.step_all([Input::Lease(request)]);
+            }
+            Step::Stop => self.step_all([Input::Stop]),
         }
+    }
+
+    /// Receives a snapshot of the members 1 to 3. It lacks the receiver if the template is a rejection.
+    fn receive_snapshot(&mut self, template: Template) {
+        let mut message =
+            Template { kind: MessageType::MsgSnapshot, entries: Vec::new(), ..template }.to(&self.replica);
+        let voters = if message.reject { vec![2, 3] } else { vec![1, 2, 3] };
+        let metadata = message.mut_snapshot().mut_metadata();
+        let mut state_machine = StateMachine::default();
+        for id in &voters {
+            std::sync::Arc::make_mut(&mut state_machine.membership).add(initial_member(*id));
+        }
+        (1..=metadata.index.min(100)).for_each(|index| state_machine.skip_entry(Index(index), Term(metadata.term)));
+        metadata.mut_conf_state().voters = voters;
+        self.step_all([Input::Snapshot { message: Message(message), snapshot: Snapshot(Box::new(state_machine)) }]);
     }
 
     fn win(&mut self) {
@@ -259,6 +291,28 @@ fn a_sole_voter_starts_an_election_once_its_log_is_durable() {
     members[0].step_all([append, message(MessageType::MsgTimeoutNow, term + 1, Vec::new()), Input::Tick { now }]);
     assert_eq!((members[0].role(), members[0].replica.consensus.last_index()), (Role::Follower, Index(last + 1)));
     elect(&mut members, 0);
+}
+
+#[test]
+fn a_snapshot_does_not_replace_the_last_committed_entry() {
+    let mut member = cluster(3).swap_remove(0);
+    member.tick();
+    let applied = member.replica.state_machine.applied();
+    let same = Number::Near(0);
+    member.receive_snapshot(Template {
+        kind: MessageType::MsgSnapshot,
+        from: 2,
+        term: Number::Near(1),
+        index: same,
+        log_term: Number::Near(1),
+        commit: same,
+        others: [same; 4],
+        entries: Vec::new(),
+        reject: false,
+        context: Vec::new(),
+    });
+    member.sync(9);
+    assert!(member.outputs.iter().any(|output| matches!(output, Output::DropSnapshot { index } if *index == applied)));
 }
 
 #[test]

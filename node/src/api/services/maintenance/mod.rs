@@ -46,13 +46,13 @@ impl Maintenance for Api {
         let now = self.overview.status();
         let downgrade = view.downgrade.unwrap_or_default().target;
         let size = self.database_size() as i64;
-        let mut errors = if now.leader.0 == 0 { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
+        let mut errors = if now.leader.is_none() { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
         errors.extend(view.alarms.iter().map(alarm_text));
         Ok(Response::new(StatusResponse {
             header: Some(self.header(view.store.revision(), now.term)),
             version: ETCD_VERSION.to_owned(),
             db_size: size,
-            leader: now.leader.0,
+            leader: MemberId::or_zero(now.leader),
             raft_index: now.committed.0,
             raft_term: now.term.0,
             raft_applied_index: now.applied.0,

@@ -94,7 +94,7 @@ impl World {
         let request = draw_request(self.seed.child("call", op.0), format!("c{number}-{}", op.call()), options, known);
         // Members do not forward these requests in the fast world, so the client asks the leader itself.
         let is_for_leader = matches!(request, Request::Renew(_) | Request::TimeToLive(_));
-        let leader = is_for_leader.then(|| self.node_of(self.status(own)?.leader)).flatten();
+        let leader = is_for_leader.then(|| self.node_of(self.status(own)?.leader?)).flatten();
         self.call(op, leader.unwrap_or(own), request);
     }
 

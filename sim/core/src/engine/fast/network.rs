@@ -3,6 +3,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{
     consensus::Message,
+    event::MessageKind,
     replica::{Input, Snapshot},
     types::MemberId,
 };
@@ -58,7 +59,7 @@ impl World {
             return;
         };
         // Proposals are never duplicated, because a duplicated proposal would be applied twice.
-        if let Some(late) = self.draw_copy().filter(|_| !message.is_proposal()) {
+        if let Some(late) = self.draw_copy().filter(|_| message.kind() != MessageKind::Propose) {
             self.after(takes + late, Due::Message(Box::new(message.clone())));
         }
         self.after(takes, Due::Message(Box::new(message)));

@@ -13,10 +13,14 @@ use super::{
 use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
     fields::Span,
+    workload::accounts::near_miss,
 };
 
 /// The timeout of a request, in election timeouts.
 const TIMEOUT_ELECTIONS: u32 = 5;
+
+/// The beginning of a header value that stands for a near miss of the rest.
+const NEAR: &str = "near ";
 
 static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
     #[derive(Deserialize)]
@@ -116,10 +120,15 @@ async fn names(injection: &Injection<'_>) -> Option<Names> {
 /// Sends the request of one row, and records the answer. Returns `None` if there is no answer to judge.
 async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<()> {
     let fill = |text: &str| names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
+    let mut draw = injection.seed.child(&row.exchange.to_string(), 0).draws();
+    let mut header = |value: &str| match value.strip_prefix(NEAR) {
+        Some(right) => near_miss(&mut draw, &fill(right), &fill("$PEER_HEX")),
+        None => fill(value),
+    };
     let exchange = Exchange {
         send: fill(&row.exchange.send),
         body: fill(&row.exchange.body),
-        headers: row.exchange.headers.iter().map(|(name, value)| (name.clone(), fill(value))).collect(),
+        headers: row.exchange.headers.iter().map(|(name, value)| (name.clone(), header(value))).collect(),
         ..row.exchange.clone()
     };
     let before = Surroundings::of(injection);

@@ -153,14 +153,14 @@ mod tests {
 
     fn leads(cluster_view: &mut ClusterView, number: usize, leader: usize, term: u64) {
         let role = if number == leader { Role::Leader } else { Role::Follower };
-        let leader = MemberId(leader as u64 * 10);
+        let leader = MemberId::unless_zero(leader as u64 * 10);
         cluster_view.observe(NodeNumber(number), &NodeEvent::RoleChanged { role, term: Term(term), leader });
     }
 
     fn appends(cluster_view: &mut ClusterView, number: usize, index: u64) {
         let (number, term) = (NodeNumber(number), Term(2));
         cluster_view.observe(number, &NodeEvent::Appended { index: Index(index), term, hash: 0 });
-        let (persist, vote) = (PersistId(index), MemberId(0));
+        let (persist, vote) = (PersistId(index), None);
         let last = Some((Index(index), term));
         cluster_view.observe(
             number,

@@ -267,6 +267,9 @@ impl Record {
             | Event::ProgressAsked { .. }
             | Event::LeaseAnswer { .. }
             | Event::Queued { .. }
+            | Event::PassedOn { .. }
+            | Event::AskedToStop { .. }
+            | Event::Tables { .. }
             | Event::Changed { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
@@ -303,6 +306,10 @@ impl Record {
 impl WorldObserver for Recorder {
     fn process_started(&self, node: NodeNumber, member: u64) {
         self.record(Event::Started { node, member });
+    }
+
+    fn process_asked_to_stop(&self, node: NodeNumber) {
+        self.record(Event::AskedToStop { node });
     }
 
     fn own_cluster_opened(&self, node: NodeNumber) {

@@ -4,7 +4,7 @@
 //! outstanding have been lost.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use detcd_core::event::NodeEvent;
+use detcd_core::event::{MessageKind, NodeEvent};
 use detcd_history::Nanos;
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub struct InFlight {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message {
-    pub kind: &'static str,
+    pub kind: MessageKind,
     pub term: u64,
     pub index: u64,
     pub sent_at: Nanos,
@@ -35,7 +35,7 @@ impl InFlight {
             NodeEvent::PeerLost { peer } => drop(self.links.remove(&(peer.0, member))),
             NodeEvent::PeerConnected { peer } => drop(self.new.insert((peer.0, member))),
             NodeEvent::Sent { to, kind, term, index, .. } => {
-                let message = Message { kind, term: term.0, index: index.0, sent_at: at, sent_by: number };
+                let message = Message { kind: *kind, term: term.0, index: index.0, sent_at: at, sent_by: number };
                 self.links.entry((member, to.0)).or_default().push_back(message);
             }
             NodeEvent::Received { from, kind, term, index, .. } => {

@@ -43,8 +43,7 @@ pub struct Node {
     process: String,
     pub role: &'static str,
     pub term: u64,
-    /// The id of the leader, or 0 if the member knows none.
-    leader: u64,
+    leader: Option<MemberId>,
     /// The index before the first log entry that the member holds in memory. The entries in memory go up to `last`.
     before: u64,
     last: (u64, u64),
@@ -62,7 +61,7 @@ pub struct Node {
 #[derive(Debug, Clone, Copy, Default)]
 struct Written {
     term: u64,
-    vote: u64,
+    vote: Option<MemberId>,
     commit: u64,
     /// Index and term of the last entry.
     last: (u64, u64),
@@ -75,7 +74,7 @@ impl Default for Node {
             process: "has not started".into(),
             role: DOWN,
             term: 0,
-            leader: 0,
+            leader: None,
             before: 0,
             last: (0, 0),
             commit: 0,
@@ -154,7 +153,7 @@ impl Moment {
                 (node.role, node.term, node.before, node.last) = ("follower", term.0, before.0, (last.0, last_term));
                 (node.commit, node.applied) = (commit.0.max(applied.0), (applied.0, revision.0));
                 (node.voters, node.learners) = (members.voters.clone(), members.learners.clone());
-                node.durable = Written { term: term.0, vote: vote.0, commit: commit.0, last: node.last };
+                node.durable = Written { term: term.0, vote: *vote, commit: commit.0, last: node.last };
             }
             NodeEvent::RoleChanged { role, term, leader } => {
                 node.role = match role {
@@ -163,7 +162,7 @@ impl Moment {
                     Role::Candidate => "candidate",
                     Role::Leader => "leader",
                 };
-                (node.term, node.leader) = (term.0, leader.0);
+                (node.term, node.leader) = (term.0, *leader);
             }
             NodeEvent::Appended { index, term, .. } => node.last = (index.0, term.0),
             NodeEvent::LogRestarted { index, term } => (node.before, node.last) = (index.0, (index.0, term.0)),
@@ -171,7 +170,7 @@ impl Moment {
             NodeEvent::PersistStarted { persist, term, vote, commit, last, snapshot } => {
                 let before = node.pending.last_key_value().map_or(node.durable, |(_, written)| *written);
                 let last = last.or(*snapshot).map_or(before.last, |(index, term)| (index.0, term.0));
-                let written = Written { term: term.0, vote: vote.0, commit: commit.0, last };
+                let written = Written { term: term.0, vote: *vote, commit: commit.0, last };
                 node.pending.insert(persist.0, written);
             }
             NodeEvent::Persisted { persist } => {
@@ -227,9 +226,9 @@ impl Node {
             return vec![("member", process.clone()), ("disk", durable.to_string())];
         }
         let member = match *leader {
-            0 => format!("{role} in term {term}, knows no leader; {process}"),
-            leader if leader == self.member => format!("{role} in term {term}; {process}"),
-            leader => format!("{role} in term {term}, follows {}; {process}", Id(leader)),
+            None => format!("{role} in term {term}, knows no leader; {process}"),
+            Some(leader) if leader.0 == self.member => format!("{role} in term {term}; {process}"),
+            Some(leader) => format!("{role} in term {term}, follows {}; {process}", Id(leader.0)),
         };
         let ids = |ids: &[MemberId]| ids.iter().map(|id| Id(id.0).to_string()).collect::<Vec<_>>().join(" ");
         let learners =
@@ -252,7 +251,7 @@ impl Node {
 impl fmt::Display for Written {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Written { term, vote, commit, last } = self;
-        let vote = if *vote == 0 { "no vote".into() } else { format!("vote for {}", Id(*vote)) };
+        let vote = vote.map_or_else(|| "no vote".into(), |vote| format!("vote for {}", Id(vote.0)));
         write!(f, "term {term}, {vote}, entries to {} (term {}), committed to {commit}", last.0, last.1)
     }
 }
@@ -261,7 +260,7 @@ impl fmt::Display for Written {
 /// line.
 fn describe_messages(((from, to), open): ((u64, u64), &VecDeque<Message>)) -> Vec<String> {
     let link = format!("{} to {}", Id(from), Id(to));
-    let (heartbeats, others): (Vec<_>, Vec<_>) = open.iter().partition(|message| message.kind.starts_with("heartbeat"));
+    let (heartbeats, others): (Vec<_>, Vec<_>) = open.iter().partition(|message| message.kind.is_about_heartbeat());
     let describe = |Message { kind, term, index, sent_at, .. }: &Message| {
         format!("{link}: {kind}, term {term}, index {index}, sent at {sent_at}")
     };
@@ -289,7 +288,10 @@ fn list(f: &mut fmt::Formatter<'_>, title: &str, lines: impl Iterator<Item = Str
 
 #[cfg(test)]
 mod tests {
-    use detcd_core::types::{Index, PersistId, Term};
+    use detcd_core::{
+        event::MessageKind,
+        types::{Index, PersistId, Term},
+    };
 
     use super::*;
 
@@ -300,22 +302,23 @@ mod tests {
         let persist = |number, index| NodeEvent::PersistStarted {
             persist: PersistId(number),
             term: Term(2),
-            vote: MemberId(0x1000_0001),
+            vote: Some(MemberId(0x1000_0001)),
             commit: Index(index - 1),
             last: Some((Index(index), Term(2))),
             snapshot: None,
         };
         let sent = |index| NodeEvent::Sent {
             to: MemberId(0x1000_0002),
-            kind: "append",
+            kind: MessageKind::Append,
             term: Term(2),
             index: Index(index),
             commit: Index(4),
+            entries: 0,
             rejects: false,
         };
         let received = NodeEvent::Received {
             from: MemberId(0x1000_0001),
-            kind: "append",
+            kind: MessageKind::Append,
             term: Term(2),
             index: Index(5),
             rejects: false,
@@ -323,7 +326,7 @@ mod tests {
         let events = [
             Event::Started { node: n1, member: 0x1000_0001 },
             Event::Started { node: n2, member: 0x1000_0002 },
-            node(NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(0x1000_0001) }),
+            node(NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: Some(MemberId(0x1000_0001)) }),
             node(persist(1, 5)),
             node(persist(2, 6)),
             node(NodeEvent::Persisted { persist: PersistId(1) }),

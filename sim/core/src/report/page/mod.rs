@@ -157,7 +157,7 @@ fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
 pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Result<String> {
     let names = Names::new(&run.history);
     let is_cut = run.history.len() > EVENTS_MAX;
-    let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_heartbeat()).collect();
+    let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_routine()).collect();
     let programs = lanes::of_programs(&events);
     let data = Data {
         folds_members: !programs.is_empty() && symptoms(run).iter().all(|symptom| symptom.spares_members(run)),
@@ -299,7 +299,7 @@ impl Timeline {
 
 fn kind(event: &Event) -> Kind {
     match event {
-        event if event.is_heartbeat() => Kind::Heartbeat,
+        event if event.is_routine() => Kind::Heartbeat,
         Event::Call { request, .. } if !request.writes() => Kind::Read,
         _ => Kind::Other,
     }

@@ -14,7 +14,7 @@ mod touched;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::{
-    event::{NodeEvent, Role},
+    event::{MessageKind, NodeEvent, Role},
     types::{Index, PersistId, RequestId},
 };
 use detcd_history::{Event, NodeNumber, OpId, ProgramEvent, Stamped};
@@ -119,7 +119,7 @@ fn of_vote(history: &[Stamped], node: NodeNumber) -> Vec<&Stamped> {
                 is_new
             }
             NodeEvent::Persisted { persist } => writing.take_if(|writing| *writing <= *persist).is_some(),
-            NodeEvent::Sent { kind: "vote" | "vote_response", .. } => true,
+            NodeEvent::Sent { kind: MessageKind::Vote | MessageKind::VoteResponse, .. } => true,
             NodeEvent::RoleChanged { .. } | NodeEvent::Recovered { .. } => true,
             _ => false,
         },
@@ -199,7 +199,7 @@ impl Story {
             NodeEvent::Persisted { persist } if member.writing.is_some_and(|writing| writing <= *persist) => {
                 !std::mem::replace(&mut member.is_durable, true)
             }
-            NodeEvent::Sent { kind: "append_response", index: to, rejects: false, .. } if *to >= index => {
+            NodeEvent::Sent { kind: MessageKind::AppendResponse, index: to, rejects: false, .. } if *to >= index => {
                 member.has_it && !std::mem::replace(&mut member.has_confirmed, true)
             }
             NodeEvent::Committed { index: to } if *to >= index => {
@@ -246,15 +246,16 @@ mod tests {
         let node_event = |event| Event::Node { node, event };
         let sent = |index| NodeEvent::Sent {
             to: MemberId(1),
-            kind: "append_response",
+            kind: MessageKind::AppendResponse,
             term,
             index: Index(index),
             commit: Index(0),
+            entries: 0,
             rejects: false,
         };
         let recovered = NodeEvent::Recovered {
             term,
-            vote: MemberId(0),
+            vote: None,
             commit: Index(6),
             before: Index(0),
             last: Index(6),
@@ -287,7 +288,7 @@ mod tests {
 
     #[test]
     fn contradicting_calls_are_shown_with_the_leader_and_the_faults() {
-        let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
+        let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: Some(MemberId(1)) };
         let fault = |on| Event::Fault { fault: "kill/1 on n2".into(), on, is_harmless: false };
         let returned = || Event::Return { op: OpId::new(1, 1), outcome: Outcome::Failed(String::new()) };
         let leads = Event::Node { node: NodeNumber(1), event: leads };

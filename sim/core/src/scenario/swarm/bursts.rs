@@ -5,7 +5,7 @@ use detcd_world::seed::{Draw, Seed};
 
 use super::{
     Election, fault_list, scaled,
-    settings::{LOG_TAILS, limits, member_options},
+    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options},
 };
 
 /// Faults that lose the messages that are in flight when the load ends.
@@ -83,7 +83,7 @@ pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) ->
         30 * ms,
         ms / 5,
         options.fields.join(", "),
-        limits(draw, election, log_tail_bytes, 0, 20, options.computation_us).join(", "),
+        limits(draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 0, 20, options.computation_us).join(", "),
         ms / 5,
         draw.one_of(&[400, 1_000, 20 * ms])
     )

@@ -179,9 +179,15 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
             faults.push(timed(draw, fault, "spare", 20, 0));
         }
     }
-    // A run in which no fault has an effect proves nothing, so add a fault that is sure to have one.
+    with_sure_fault(faults, election)
+}
+
+/// Adds a fault that is sure to have an effect, if there is none. A run in which no fault has an effect proves nothing.
+pub fn with_sure_fault(mut faults: Vec<String>, election: Election) -> Vec<String> {
+    const RESETS: &str = "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E], on = 'any', every_ms = 7E, \
+                          duration_ms = [0.2E, 2E]";
     if !faults.iter().any(|fault| is_sure(fault)) {
-        faults.push(timed(draw, "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E]", "any", 2, 0));
+        faults.push(scaled(RESETS, election));
     }
     faults
 }

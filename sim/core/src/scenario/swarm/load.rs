@@ -39,6 +39,8 @@ pub struct Load {
     /// Whether the run has many clients that work on few keys and time out quickly. With many clients, each side of a
     /// partition has some.
     pub is_busy: bool,
+    /// The length of the longest value, if the faults or the limits need a certain one.
+    pub value_bytes: Option<u64>,
 }
 
 impl Load {
@@ -48,8 +50,9 @@ impl Load {
     }
 
     pub fn draw(&self, draw: &mut Draw, at_once: u64) -> Vec<String> {
-        let Load { election: Election(ms), run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy } = *self;
-        let bytes = if is_quick || has_quota { 100 } else { draw.one_of(&[0, 100, 2_000, 20_000]) };
+        let Load { election: Election(ms), run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy, value_bytes } =
+            *self;
+        let bytes = value_bytes.unwrap_or_else(|| if is_quick { 100 } else { draw.one_of(&[0, 100, 2_000, 20_000]) });
         let rests = draw.chance(20);
         let has_edges = draw.chance(60);
         let keys = match (is_busy || has_quota, has_edges) {
@@ -62,8 +65,11 @@ impl Load {
         let has_focus = draw.chance(35);
         // A cluster of one or two nodes whose clients pause also gets the highest number of calls, because the cluster
         // is down for half of the time in which the clients are active.
-        let calls =
-            if has_focus || is_busy || users.count > 0 || rests && nodes < 3 { 1_000 } else { draw.between(400, 600) };
+        let calls = if has_focus || is_busy || value_bytes.is_some() || users.count > 0 || rests && nodes < 3 {
+            1_000
+        } else {
+            draw.between(400, 600)
+        };
         let often: &[&str] = if users.count > 0 {
             &WITH_USERS
         } else if is_busy {

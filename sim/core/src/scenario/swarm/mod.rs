@@ -10,12 +10,14 @@
 //! | `storm.rs` | one election after another |
 //! | `bursts.rs` | stops in the middle of a burst of calls, and lost messages before a long silence |
 //! | `bare_quorum.rs` | the leader fails while a member that must vote lags behind |
+//! | `exact.rs` | constant delays and rare heartbeats, so that a wasted round trip shows |
 //! | `drills.rs` | many scripts beside an idle member |
 //! | `fast.rs` | runs of the fast world |
 //! | `settings.rs`, `load.rs` | the members' settings and the clients' calls, for the others |
 mod bare_quorum;
 mod bursts;
 mod drills;
+mod exact;
 mod fast;
 mod faults;
 mod load;
@@ -24,7 +26,10 @@ mod settings;
 mod storm;
 mod themes;
 
+use std::sync::LazyLock;
+
 use detcd_world::seed::Seed;
+use regex_lite::{Captures, Regex};
 
 use super::World;
 
@@ -44,20 +49,26 @@ pub fn draw_for(world: World, seed: u64) -> String {
 fn draw(seed: u64) -> String {
     let mut draw = Seed(seed).child("kind", 0).draws();
     match draw.below(100) {
-        0..12 => storm::draw(seed),
-        12..19 => bursts::orderly(seed),
-        19..25 => bursts::quiet(seed),
-        25..31 => drills::draw(seed),
-        31..66 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
-        66..70 => bare_quorum::draw(seed),
+        0..9 => storm::draw(seed),
+        9..15 => bursts::orderly(seed),
+        15..20 => bursts::quiet(seed),
+        20..25 => drills::draw(seed),
+        25..62 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
+        62..65 => bare_quorum::draw(seed),
+        65..75 => exact::draw(seed),
         _ => mixed::draw(seed, None),
     }
 }
 
-/// Replaces `5E` with five election timeouts in milliseconds, and so on up to `30E`.
-fn scaled(fault: &str, election: Election) -> String {
-    let counts = (1..=30).rev();
-    counts.fold(fault.to_owned(), |text, count| text.replace(&format!("{count}E"), &(count * election.0).to_string()))
+/// Replaces each number that is followed by `E`, such as `5E` or `0.5E`, with that many election timeouts in
+/// milliseconds.
+fn scaled(text: &str, Election(ms): Election) -> String {
+    static TIMEOUTS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(\d+)(?:\.(\d))?E\b").expect("it is valid"));
+    let in_ms = |found: &Captures| {
+        let digits = |group| found.get(group).map_or(0, |digits| digits.as_str().parse::<u64>().expect("digits"));
+        ((10 * digits(1) + digits(2)) * ms / 10).to_string()
+    };
+    TIMEOUTS.replace_all(text, in_ms).into_owned()
 }
 
 /// Formats the line `faults = [...]`. The faults get the names `f1`, `f2` and so on.

@@ -41,33 +41,29 @@ pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     MemberOptions { fields, computation_us }
 }
 
+/// The members' timeouts, in the same proportion to the election timeout as by default.
+pub const USUAL_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, peer_connect_timeout_ms = 1E, \
+    peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 5E, directory_conflict_ms = 1E, \
+    request_timeout_ms = 5E, conf_change_timeout_ms = 30E, removed_member_linger_ms = 60E, join_timeout_ms = 30E, \
+    snapshot_stall_timeout_ms = 5E, snapshot_answer_timeout_ms = 120E, checkpoint_retry_ms = 10E";
+/// Timeouts that are so short that a fault outlasts them, and that clients and operators wait longer than members. A
+/// request times out after `3E`, because the member adds two election timeouts.
+pub const SHORT_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, peer_connect_timeout_ms = 1E, \
+    peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 2E, directory_conflict_ms = 1E, \
+    request_timeout_ms = 1E, conf_change_timeout_ms = 3.4E, removed_member_linger_ms = 10E, join_timeout_ms = 30E, \
+    snapshot_stall_timeout_ms = 2E, snapshot_answer_timeout_ms = 3E, checkpoint_retry_ms = 2E";
+
 /// Picks the limits. Each of [`SMALL_LIMITS`] is lowered with the probability `small_percent`, so that even a small
-/// workload hits it. The timeouts are in the same proportion to the election timeout as by default.
+/// workload hits it. `fixed` are the limits that the caller has chosen.
 pub fn limits(
     draw: &mut Draw,
-    Election(ms): Election,
+    fixed: String,
     log_tail_bytes: u64,
     small_percent: u64,
     calls_at_once: u64,
     computation_us: u64,
 ) -> Vec<String> {
-    let mut limits = vec![
-        format!("log_tail_bytes = {log_tail_bytes}"),
-        format!("read_retry_ms = {}", ms / 2),
-        format!("peer_redial_ms = {}", ms / 10),
-        format!("peer_connect_timeout_ms = {ms}"),
-        format!("peer_without_stream_ms = {ms}"),
-        format!("peer_read_timeout_ms = {}", 5 * ms),
-        format!("peer_healthy_after_ms = {}", 5 * ms),
-        format!("directory_conflict_ms = {ms}"),
-        format!("request_timeout_ms = {}", 5 * ms),
-        format!("conf_change_timeout_ms = {}", 30 * ms),
-        format!("removed_member_linger_ms = {}", 60 * ms),
-        format!("join_timeout_ms = {}", 30 * ms),
-        format!("snapshot_stall_timeout_ms = {}", 5 * ms),
-        format!("snapshot_answer_timeout_ms = {}", 120 * ms),
-        format!("checkpoint_retry_ms = {}", 10 * ms),
-    ];
+    let mut limits = vec![format!("log_tail_bytes = {log_tail_bytes}"), fixed];
     for (name, small) in SMALL_LIMITS {
         let value = draw.one_of(&small);
         // A member that installs a snapshot may never answer a long write that the snapshot covers, and the next write
@@ -125,6 +121,6 @@ pub fn upkeep(draw: &mut Draw, Election(ms): Election, has_quota: bool) -> Vec<S
         ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect();
     let flags = [("auto_repair", 40), ("compare_at_start", 20)]
         .map(|(name, percent)| format!("{name} = {}", draw.chance(percent)));
-    let quota = has_quota.then(|| format!("quota_bytes = {}", draw.between(25_000, 35_000)));
+    let quota = has_quota.then(|| format!("quota_bytes = {}", draw.between(25_000, 28_000)));
     times.into_iter().chain(flags).chain(quota).collect()
 }

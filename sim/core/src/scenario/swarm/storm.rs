@@ -6,7 +6,7 @@ use detcd_world::seed::Seed;
 
 use super::{
     Election, scaled,
-    settings::{LOG_TAILS, limits, member_options, retransmissions},
+    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions},
 };
 
 /// Faults that end a leader's term. A storm picks one of them, and injects it once every two election timeouts.
@@ -41,7 +41,8 @@ pub fn draw(seed: u64) -> String {
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
             options.fields.join(", "),
-            limits(&mut draw, election, log_tail_bytes, 25, 4, options.computation_us).join(", ")
+            limits(&mut draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 25, 4, options.computation_us)
+                .join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
         format!(

@@ -4,12 +4,19 @@ use detcd_history::{Auth, Keys, Permission, ROOT};
 use detcd_oracle::model::concurrency;
 
 use super::Drawing;
-use crate::workload::accounts::{PASSWORDS, role, user};
+use crate::workload::accounts::{PASSWORDS, near_miss, role, user};
+
+/// Names of roles that are almost that of root, and must have none of its rights. There are only a few, so that a role
+/// that was added is also granted.
+const ALMOST_ROOT: [&str; 4] = ["roo", "root1", "Root", "r1root"];
 
 impl Drawing<'_> {
     pub(super) fn auth(&mut self) -> Auth {
         if !self.known.accounts.is_set_up {
             return Auth::Status;
+        }
+        if self.draw.chance(15) {
+            return self.almost_right();
         }
         let [user_number, role_number] = [(); 2].map(|()| self.draw.between(1, self.options.users));
         let (user, own_role) = (user(user_number), role(role_number));
@@ -42,6 +49,19 @@ impl Drawing<'_> {
             93..98 => Auth::GetRole(any_role),
             98 => Auth::Users,
             _ => Auth::Roles,
+        }
+    }
+
+    /// A request with a name or a password that is a near miss of a right one.
+    fn almost_right(&mut self) -> Auth {
+        let user = user(self.draw.between(0, self.options.users));
+        let password = self.known.accounts.password(&user);
+        let role = self.draw.one_of(&ALMOST_ROOT).into();
+        match self.draw.below(6) {
+            0 => Auth::LogIn(near_miss(&mut self.draw, &user, ROOT).into(), password),
+            1 => Auth::AddRole(role),
+            2 => Auth::GrantRole(user, role),
+            _ => Auth::LogIn(user, near_miss(&mut self.draw, &password, PASSWORDS[1]).into()),
         }
     }
 

@@ -1,5 +1,5 @@
 //! Calls of the Auth service.
-use detcd_history::{Answer, Auth, Body, Keys, Permission, Text};
+use detcd_history::{Answer, Auth, Body, Permission, Text};
 use detcd_node::proto::{
     authpb::{self, permission::Type},
     etcdserverpb::{self as pb, auth_client::AuthClient},
@@ -7,9 +7,10 @@ use detcd_node::proto::{
 use tonic::Status;
 
 use super::{
-    super::convert::{bytes, end, text},
+    super::convert::{bytes, end},
     Wire, answer,
 };
+use crate::monitor::tables::permission;
 
 pub async fn send(wire: &Wire, request: &Auth) -> Result<Answer, Status> {
     if request.changes() {
@@ -92,15 +93,5 @@ async fn change(wire: &Wire, request: &Auth) -> Result<Option<pb::ResponseHeader
             call!(role_revoke_permission, pb::AuthRoleRevokePermissionRequest { role, key, range_end })
         }
         _ => unreachable!("{request:?} changes nothing"),
-    }
-}
-
-fn permission(permission: &authpb::Permission) -> Permission {
-    let end = (!permission.range_end.is_empty()).then(|| text(&permission.range_end));
-    let kind = permission.perm_type();
-    Permission {
-        keys: Keys { start: text(&permission.key), end },
-        reads: kind != Type::Write,
-        writes: kind != Type::Read,
     }
 }

@@ -163,6 +163,8 @@ pub fn failure(request: &Request, status: &Status) -> Outcome {
     let definite = match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition | Code::NotFound => true,
         Code::ResourceExhausted | Code::Unimplemented => true,
+        // A lock or an election takes several writes, and the leader may change between them.
+        Code::Unavailable if status.message() == "etcdserver: leader changed" => request.writes(),
         Code::Unavailable => status.message() == "etcdserver: no leader",
         Code::Unknown => status.message() == "etcdserver: too many requests",
         _ => false,

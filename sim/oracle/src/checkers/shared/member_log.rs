@@ -38,7 +38,7 @@ fn mix(a: u64, b: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     pub term: u64,
-    pub vote: u64,
+    pub vote: Option<MemberId>,
 }
 
 /// The log and the hard state that a member reads from its disk when it starts.
@@ -52,9 +52,9 @@ pub struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    pub fn new(term: Term, vote: MemberId, before: Index, entries: &[(Term, u64)]) -> RecoveredLog {
+    pub fn new(term: Term, vote: Option<MemberId>, before: Index, entries: &[(Term, u64)]) -> RecoveredLog {
         let entries = entries.iter().map(|(term, hash)| (term.0, *hash)).collect();
-        RecoveredLog { hard_state: HardState { term: term.0, vote: vote.0 }, before: before.0, entries }
+        RecoveredLog { hard_state: HardState { term: term.0, vote }, before: before.0, entries }
     }
 
     fn last(&self) -> usize {
@@ -177,7 +177,7 @@ impl MemberLog {
     /// vote, and must drop no entry that comes after the snapshot.
     fn is_repaired(&self, recovered: &RecoveredLog) -> bool {
         let (old, new) = (self.durable_hard_state, recovered.hard_state);
-        let keeps_vote = new.term > old.term || new.term == old.term && [0, new.vote].contains(&old.vote);
+        let keeps_vote = new.term > old.term || new.term == old.term && [None, new.vote].contains(&old.vote);
         let may_begin = |(index, term): &(u64, u64)| {
             let drops_entries = self.durable.len() > *index as usize && self.durable[*index as usize - 1].term == *term;
             recovered.before == *index && new.term >= *term && !drops_entries
@@ -236,8 +236,8 @@ fn put(log: &mut Vec<EntryDigest>, index: u64, entry: EntryDigest) {
 mod tests {
     use super::*;
 
-    const FIRST: HardState = HardState { term: 1, vote: 0 };
-    const SECOND: HardState = HardState { term: 2, vote: 7 };
+    const FIRST: HardState = HardState { term: 1, vote: None };
+    const SECOND: HardState = HardState { term: 2, vote: Some(MemberId(7)) };
 
     fn entry(index: u64, term: u64) -> (u64, u64) {
         (term, index * 100 + term)
@@ -284,8 +284,8 @@ mod tests {
         check(FIRST, &[1, 1, 1, 1, 1], true);
         check(SECOND, &[1, 1, 1, 1, 2], false);
         check(FIRST, &[1, 1, 1, 1], false);
-        check(HardState { term: 2, vote: 0 }, &[1, 1, 1, 1, 2, 2], false);
-        check(HardState { term: 0, vote: 0 }, &[], false);
+        check(HardState { term: 2, vote: None }, &[1, 1, 1, 1, 2, 2], false);
+        check(HardState { term: 0, vote: None }, &[], false);
         // The log has the right length, but a different entry.
         check(SECOND, &[1, 1, 1, 1, 1, 2], false);
         check(FIRST, &[1, 1, 1, 2, 1], false);
@@ -313,13 +313,13 @@ mod tests {
             let mut log = log();
             log.replace_by_snapshot(9);
             append(&mut log, 10, 3);
-            log.persist(3, HardState { term: 3, vote: 0 });
+            log.persist(3, HardState { term: 3, vote: None });
             assert_eq!(log.recover(&recovered), is_possible);
         }
         check(recovered(SECOND, 0, &[1, 1, 1, 1, 2, 2]), true);
-        check(recovered(HardState { term: 3, vote: 0 }, 9, &[3]), true);
-        check(recovered(HardState { term: 3, vote: 0 }, 9, &[2]), false);
-        check(recovered(HardState { term: 3, vote: 0 }, 0, &[1, 1, 1, 1, 2, 2]), false);
+        check(recovered(HardState { term: 3, vote: None }, 9, &[3]), true);
+        check(recovered(HardState { term: 3, vote: None }, 9, &[2]), false);
+        check(recovered(HardState { term: 3, vote: None }, 0, &[1, 1, 1, 1, 2, 2]), false);
         check(recovered(SECOND, 0, &[1, 1, 1, 1]), false);
     }
 
@@ -331,11 +331,11 @@ mod tests {
             log.repair(index, term);
             log.recover(&recovered(hard_state, index, &[]))
         };
-        let third = HardState { term: 3, vote: 0 };
+        let third = HardState { term: 3, vote: None };
         assert!(is_possible((9, 2), SECOND) && is_possible((9, 3), third));
         assert!(is_possible((5, 3), third), "the entries from 5 on were not committed");
         assert!(!is_possible((5, 2), SECOND), "entry 6 is lost");
-        assert!(!is_possible((9, 2), HardState { vote: 0, ..SECOND }) && !is_possible((9, 3), SECOND));
+        assert!(!is_possible((9, 2), HardState { vote: None, ..SECOND }) && !is_possible((9, 3), SECOND));
     }
 
     #[test]

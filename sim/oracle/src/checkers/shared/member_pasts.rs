@@ -80,7 +80,7 @@ fn update(member: &mut Member, event: &NodeEvent) -> bool {
         }
         NodeEvent::RoleChanged { term, leader, .. } => {
             member.raft.term = term.0;
-            member.raft.leader = Some(leader.0).filter(|leader| *leader != 0);
+            member.raft.leader = leader.map(|leader| leader.0);
         }
         NodeEvent::Committed { index } | NodeEvent::LogRestarted { index, .. } => {
             member.raft.committed = member.raft.committed.max(index.0);
@@ -122,7 +122,7 @@ mod tests {
         for (commit, applied, expected) in [(9, 10, 10), (9, 4, 9)] {
             let recovered = NodeEvent::Recovered {
                 term: Term(2),
-                vote: MemberId(0),
+                vote: None,
                 commit: Index(commit),
                 before: Index(0),
                 last: Index(10),

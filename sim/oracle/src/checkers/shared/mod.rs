@@ -1,5 +1,6 @@
 //! Code that several checkers share.
 pub mod clocks;
+pub mod expected_tables;
 pub mod finding;
 pub mod healthy;
 pub mod key_model;

@@ -2,7 +2,7 @@
 //! entries that the others have acknowledged.
 use std::collections::BTreeMap;
 
-use detcd_history::node::{MemberId, NodeEvent, Role};
+use detcd_history::node::{MemberId, MessageKind, NodeEvent, Role};
 
 #[derive(Default)]
 pub struct OwnView {
@@ -26,7 +26,7 @@ impl OwnView {
                 self.leads_in = (*role == Role::Leader).then_some(term.0);
                 self.acknowledged.clear();
             }
-            NodeEvent::Received { from, kind: "append_response", term, index, rejects: false }
+            NodeEvent::Received { from, kind: MessageKind::AppendResponse, term, index, rejects: false }
                 if self.leads_in == Some(term.0) =>
             {
                 let known = self.acknowledged.entry(*from).or_default();

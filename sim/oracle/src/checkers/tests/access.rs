@@ -102,7 +102,7 @@ fn disabling() -> Vec<Event> {
     vec![
         call(login, Auth::LogIn(ROOT.into(), "a".into()), None),
         Event::Return { op: login, outcome: Outcome::Ok(answer) },
-        call(OpId(4), Auth::Disable, Some(Token { user: ROOT.into(), login: login.0 })),
+        call(OpId(4), Auth::Disable, Some(Token::new(ROOT.into(), login.0))),
         Event::Node { node: OTHER, event: NodeEvent::Proposed { trace: TraceId(4), request: RequestId(4) } },
         Event::OnBehalf { node: OTHER, request: 4, identity: Identity { user: ROOT.into(), revision: 3 } },
         applied(OTHER, 4),

@@ -21,7 +21,7 @@ fn depose(history: &mut History) -> Option<(NodeNumber, Nanos)> {
     };
     let (_, node, term) = history.nodes(leads).last()?;
     let late = at(history, Nanos(history.events.last().expect("it is long").at.0 - 100 * MS));
-    let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 + 1), leader: MemberId(0) };
+    let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 + 1), leader: None };
     history.insert(late, Event::Node { node, event });
     Some((node, history.events[late].at))
 }
@@ -116,7 +116,7 @@ fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
     let is_violated = |clients: u64, error: &str, took_ns: u64| {
         let voters = vec![MemberId(1)];
         let change = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: vec![], valid: true };
-        let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
+        let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: Some(MemberId(1)) };
         let mut events = vec![
             (0, Event::Started { node, member: 1 }),
             (0, Event::Node { node, event: change }),

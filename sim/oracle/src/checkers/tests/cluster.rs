@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_history::{
     Content, Event, Nanos, NodeNumber, Phase, Request, Stamped, Text,
-    node::{Digest, Index, MemberId, NodeEvent, PersistId, RequestId, Revision, Role, Term},
+    node::{Digest, Index, MemberId, MessageKind, NodeEvent, PersistId, RequestId, Revision, Role, Term},
 };
 use detcd_world::seed::{ChaCha8Rng, Rng, Seed};
 
@@ -228,7 +228,7 @@ impl World {
         *member = Member { up: true, incarnation, term, vote, log, commit, durable, ..Member::default() };
         let last = Index(member.log.len() as u64);
         let entries = member.log.iter().map(|entry| (Term(entry.term), entry.hash)).collect();
-        let (term, vote, commit) = (Term(term), MemberId(vote), Index(commit as u64));
+        let (term, vote, commit) = (Term(term), MemberId::unless_zero(vote), Index(commit as u64));
         // The model has no checkpoints, so a member applies its log from the first entry on.
         let (before, applied, revision, digest) = (Index(0), Index(0), Revision(1), Digest(0));
         self.note(
@@ -270,7 +270,8 @@ impl World {
         let last = entries.last().map(|entry| (Index((first + entries.len()) as u64), Term(entry.term)));
         let (incarnation, commit) = (member.incarnation, member.commit);
         member.pending.push_back(Batch { persist, first, entries, term, vote, commit });
-        let (persist_id, term, vote, commit) = (PersistId(persist), Term(term), MemberId(vote), Index(commit as u64));
+        let (persist_id, term, vote, commit) =
+            (PersistId(persist), Term(term), MemberId::unless_zero(vote), Index(commit as u64));
         let started = NodeEvent::PersistStarted { persist: persist_id, term, vote, commit, last, snapshot: None };
         self.note(at, started);
         let ms = 1 + self.below(3);
@@ -320,7 +321,7 @@ impl World {
             member.vote = 0;
         }
         (member.term, member.leader, member.leads) = (term, leader, false);
-        let leader = MemberId(leader.map_or(0, id));
+        let leader = leader.map(id).map(MemberId);
         self.note(at, NodeEvent::RoleChanged { role: Role::Follower, term: Term(term), leader });
     }
 
@@ -330,7 +331,7 @@ impl World {
             return;
         }
         let held = common(&leader.log, &self.members[from].durable.0);
-        self.pass(from, to, "append_response", held);
+        self.pass(from, to, MessageKind::AppendResponse, held);
         let leader = &mut self.members[to];
         leader.matched[from] = leader.matched[from].max(held);
         let mut matched = leader.matched.clone();
@@ -343,7 +344,7 @@ impl World {
     }
 
     /// Records a message that arrives at once.
-    fn pass(&mut self, from: usize, to: usize, kind: &'static str, index: usize) {
+    fn pass(&mut self, from: usize, to: usize, kind: MessageKind, index: usize) {
         let term = Term(self.members[to].term);
         let index = Index(index as u64);
         self.note(to, NodeEvent::Received { from: MemberId(id(from)), kind, term, index, rejects: false });
@@ -353,11 +354,14 @@ impl World {
     /// `reader`.
     pub fn confirm(&mut self, leader: usize, reader: usize) {
         let others = (0..self.members.len()).filter(|other| *other != leader);
-        let answers = others.map(|other| (other, leader, "heartbeat_response"));
-        for (from, to, kind) in answers.chain([(leader, reader, "read_index_response")]) {
+        let answers = others.map(|other| (other, leader, MessageKind::HeartbeatResponse));
+        for (from, to, kind) in answers.chain([(leader, reader, MessageKind::ReadIndexResponse)]) {
             // The message has term 0, so that no other checker concludes that its term is not yet on the sender's disk.
             let (term, index, commit) = Default::default();
-            self.note(from, NodeEvent::Sent { to: MemberId(id(to)), kind, term, index, commit, rejects: false });
+            self.note(
+                from,
+                NodeEvent::Sent { to: MemberId(id(to)), kind, term, index, commit, entries: 0, rejects: false },
+            );
             self.pass(from, to, kind, 0);
         }
     }
@@ -430,16 +434,19 @@ impl World {
         let candidate = voters.iter().copied().max_by_key(best).expect("there are voters");
         let term = self.members.iter().map(|member| member.term).max().expect("there are members") + 1;
         for voter in voters.iter().filter(|voter| **voter != candidate) {
-            let (to, kind) = (MemberId(id(candidate)), "pre_vote_response");
+            let (to, kind) = (MemberId(id(candidate)), MessageKind::PreVoteResponse);
             let (index, commit) = (Index(0), Index(0));
-            self.note(*voter, NodeEvent::Sent { to, kind, term: Term(term), index, commit, rejects: false });
+            self.note(
+                *voter,
+                NodeEvent::Sent { to, kind, term: Term(term), index, commit, entries: 0, rejects: false },
+            );
         }
         for voter in &voters {
             let member = &mut self.members[*voter];
             (member.term, member.vote, member.leader, member.leads) = (term, id(candidate), None, false);
             let role = if *voter == candidate { Role::Candidate } else { Role::Follower };
             self.persist(*voter, 0, Vec::new());
-            self.note(*voter, NodeEvent::RoleChanged { role, term: Term(term), leader: MemberId(0) });
+            self.note(*voter, NodeEvent::RoleChanged { role, term: Term(term), leader: None });
         }
         let voters = voters.iter().map(|at| (*at, self.members[*at].incarnation)).collect();
         self.later(30, Act::Win { candidate, term, voters });
@@ -456,10 +463,11 @@ impl World {
         let to = MemberId(id(candidate));
         let vote = NodeEvent::Sent {
             to,
-            kind: "vote_response",
+            kind: MessageKind::VoteResponse,
             term: Term(term),
             index: Index(0),
             commit: Index(0),
+            entries: 0,
             rejects: false,
         };
         for (voter, _) in voters.iter().filter(|(voter, _)| *voter != candidate) {
@@ -470,7 +478,7 @@ impl World {
         (leader.leads, leader.leader, leader.matched) = (true, Some(candidate), vec![0; count]);
         let first = leader.log.len();
         self.append(candidate, first, vec![Entry { term, hash: term * 31, command: None }]);
-        let leader = MemberId(id(candidate));
+        let leader = Some(MemberId(id(candidate)));
         self.note(candidate, NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader });
         self.beat(candidate, term);
     }

@@ -17,7 +17,7 @@ const SECOND: u64 = 1_000_000_000;
 fn start() -> Vec<Event> {
     let voters = vec![MemberId(2)];
     let added = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: Vec::new(), valid: true };
-    let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(2) };
+    let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: Some(MemberId(2)) };
     let [added, leads] = [added, leads].map(|event| Event::Node { node: OTHER, event });
     vec![Event::Started { node: OTHER, member: 2 }, added, leads, healthy()]
 }

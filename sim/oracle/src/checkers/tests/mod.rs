@@ -34,6 +34,10 @@ const CONFIG: CheckerConfig = CheckerConfig {
     recovery_bound_ms: 4_000,
     latency_bound_ms: 60,
     failed_calls_max: None,
+    // The histories of `cluster.rs` lose messages without a fault. These delays are too long for `quiet_cluster`.
+    delays: super::Delays { peer_ns: 20_000_000, client_ns: 1_000_000, sync_ns: 1_000_000, processor_ns: 0 },
+    is_exact: false,
+    load_bytes: 1_000,
     limits: Limits {
         request_timeout_ms: 5_000,
         peer_read_timeout_ms: 2_000,

@@ -100,9 +100,9 @@ fn a_loss_in_a_restart_breaks_durability() {
         true
     });
     breaks(DURABILITY, |history| {
-        let voted = |event: &NodeEvent| matches!(event, NodeEvent::Recovered { vote, .. } if vote.0 != 0);
+        let voted = |event: &NodeEvent| matches!(event, NodeEvent::Recovered { vote, .. } if vote.is_some());
         let Some(NodeEvent::Recovered { vote, .. }) = history.recovered(voted) else { return false };
-        *vote = MemberId(0);
+        *vote = None;
         true
     });
     breaks(DURABILITY, |history| {
@@ -246,7 +246,7 @@ fn two_leaders_in_a_term_break_election_safety() {
     breaks_both(ELECTION, &["raft_rules"], |history| {
         let (node, term) = history.last_leader();
         let other = node.0 % 3;
-        let event = NodeEvent::RoleChanged { role: Role::Leader, term, leader: MemberId(id(other)) };
+        let event = NodeEvent::RoleChanged { role: Role::Leader, term, leader: Some(MemberId(id(other))) };
         history.insert(end(history), Event::Node { node: NodeNumber(other + 1), event });
         true
     });
@@ -254,13 +254,13 @@ fn two_leaders_in_a_term_break_election_safety() {
     breaks(ELECTION, |history| {
         let (node, term) = history.last_leader();
         let other = node.0 % 3;
-        let event = NodeEvent::RoleChanged { role: Role::Follower, term, leader: MemberId(id(other)) };
+        let event = NodeEvent::RoleChanged { role: Role::Follower, term, leader: Some(MemberId(id(other))) };
         history.insert(end(history), Event::Node { node: NodeNumber(other + 1), event });
         true
     });
     breaks(ELECTION, |history| {
         let (node, term) = history.last_leader();
-        let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 - 1), leader: MemberId(0) };
+        let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 - 1), leader: None };
         history.insert(end(history), Event::Node { node, event });
         true
     });
@@ -269,14 +269,14 @@ fn two_leaders_in_a_term_break_election_safety() {
 #[test]
 fn two_votes_in_a_term_break_election_safety() {
     let started = |event: &NodeEvent| match event {
-        NodeEvent::PersistStarted { vote, .. } if vote.0 != 0 => Some(()),
+        NodeEvent::PersistStarted { vote, .. } if vote.is_some() => Some(()),
         _ => None,
     };
     breaks(ELECTION, move |history| {
         let from = history.last_start();
         let Some((at, ..)) = history.nodes(started).rfind(|(at, ..)| *at > from) else { return false };
         let NodeEvent::PersistStarted { vote, .. } = history.node_event(at) else { unreachable!() };
-        *vote = MemberId(vote.0 + 1);
+        *vote = vote.map(|vote| MemberId(vote.0 + 1));
         true
     });
     breaks(ELECTION, move |history| {
@@ -289,14 +289,14 @@ fn two_votes_in_a_term_break_election_safety() {
     // A member forgets its durable vote in a restart, and votes again.
     breaks_both(ELECTION, &[DURABILITY], |history| {
         let voted = |event: &NodeEvent| match event {
-            NodeEvent::Recovered { term, vote, .. } if vote.0 != 0 => Some((*term, *vote)),
+            NodeEvent::Recovered { term, vote, .. } if vote.is_some() => Some((*term, *vote)),
             _ => None,
         };
         let Some((at, node, (term, vote))) = history.nodes(voted).next() else { return false };
         if let NodeEvent::Recovered { vote, .. } = history.node_event(at) {
-            *vote = MemberId(0);
+            *vote = None;
         }
-        let (persist, vote) = (PersistId(1), MemberId(vote.0 + 1));
+        let (persist, vote) = (PersistId(1), vote.map(|vote| MemberId(vote.0 + 1)));
         let commit = Index(0);
         let event = NodeEvent::PersistStarted { persist, term, vote, commit, last: None, snapshot: None };
         history.insert(at + 1, Event::Node { node, event });
@@ -358,7 +358,7 @@ fn led_twice(known: u64, second_appends: bool) -> Verdict {
     let (one, two) = (NodeNumber(1), NodeNumber(2));
     let recovered = |term: u64| NodeEvent::Recovered {
         term: Term(term),
-        vote: MemberId(1),
+        vote: Some(MemberId(1)),
         commit: Index(0),
         before: Index(0),
         last: Index(0),
@@ -368,7 +368,7 @@ fn led_twice(known: u64, second_appends: bool) -> Verdict {
         digest: Digest(0),
         members: Box::default(),
     };
-    let leads = || NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
+    let leads = || NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: Some(MemberId(1)) };
     let appended = |hash: u64| NodeEvent::Appended { index: Index(1), term: Term(2), hash };
     let mut events = vec![Event::Started { node: one, member: 1 }];
     events.extend([recovered(1), leads(), appended(7)].map(|event| Event::Node { node: one, event }));
@@ -466,7 +466,7 @@ fn after_a_commit(then: &[(usize, NodeEvent)]) -> Verdict {
     let started = |term: u64| NodeEvent::PersistStarted {
         persist,
         term: Term(term),
-        vote: MemberId(1),
+        vote: Some(MemberId(1)),
         commit: Index(0),
         last: Some((Index(1), Term(term))),
         snapshot: None,
@@ -488,7 +488,7 @@ fn after_a_commit(then: &[(usize, NodeEvent)]) -> Verdict {
 }
 
 fn leads(node: u64, term: u64) -> NodeEvent {
-    NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: MemberId(node) }
+    NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: Some(MemberId(node)) }
 }
 
 fn elected_late(term: u64) -> Verdict {

@@ -1,7 +1,7 @@
 //! Tests with members that break a rule of Raft before any data is lost.
 use detcd_history::{
     Event, Nanos, NodeNumber, Stamped,
-    node::{Digest, Index, MemberId, Members, NodeEvent, PersistId, RequestId, Revision, Role, Term},
+    node::{Digest, Index, MemberId, Members, MessageKind, NodeEvent, PersistId, RequestId, Revision, Role, Term},
 };
 
 use super::check;
@@ -22,7 +22,7 @@ fn after_start(events: &[NodeEvent], message: &str) {
 fn after(others: &[NodeEvent], events: &[NodeEvent], message: &str) {
     let recovered = NodeEvent::Recovered {
         term: Term(1),
-        vote: MemberId(0),
+        vote: None,
         commit: Index(2),
         before: Index(0),
         last: Index(2),
@@ -58,7 +58,7 @@ fn conf_change(index: u64) -> NodeEvent {
 }
 
 fn written(persist: u64, term: u64, vote: u64, commit: u64, last: u64) -> NodeEvent {
-    let (persist, term, vote, commit) = (PersistId(persist), Term(term), MemberId(vote), Index(commit));
+    let (persist, term, vote, commit) = (PersistId(persist), Term(term), MemberId::unless_zero(vote), Index(commit));
     let last = (last > 0).then_some((Index(last), term));
     NodeEvent::PersistStarted { persist, term, vote, commit, last, snapshot: None }
 }
@@ -67,13 +67,13 @@ fn durable(persist: u64) -> NodeEvent {
     NodeEvent::Persisted { persist: PersistId(persist) }
 }
 
-fn sent(kind: &'static str, term: u64, index: u64, commit: u64) -> NodeEvent {
+fn sent(kind: MessageKind, term: u64, index: u64, commit: u64) -> NodeEvent {
     let (to, term, index, commit) = (MemberId(OTHER), Term(term), Index(index), Index(commit));
-    NodeEvent::Sent { to, kind, term, index, commit, rejects: false }
+    NodeEvent::Sent { to, kind, term, index, commit, entries: 0, rejects: false }
 }
 
 fn leads(term: u64) -> NodeEvent {
-    NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: MemberId(OWN) }
+    NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: Some(MemberId(OWN)) }
 }
 
 fn committed(index: u64) -> NodeEvent {
@@ -83,20 +83,21 @@ fn committed(index: u64) -> NodeEvent {
 #[test]
 fn votes_and_terms_are_durable_before_they_are_sent() {
     let voted = |vote| [written(1, 2, vote, 2, 0), durable(1)];
-    let vote_response = || sent("vote_response", 2, 0, 0);
+    let vote_response = || sent(MessageKind::VoteResponse, 2, 0, 0);
     after_start(&[&voted(OTHER)[..], &[vote_response()]].concat(), "");
     after_start(&[written(1, 2, OTHER, 2, 0), vote_response()], "term 2 on its own disk");
     after_start(&[&voted(OWN)[..], &[vote_response()]].concat(), "its vote for c");
-    after_start(&[&voted(OWN)[..], &[sent("vote", 2, 2, 0)]].concat(), "");
-    after_start(&[&voted(0)[..], &[sent("vote", 2, 2, 0)]].concat(), "its vote for b");
-    after_start(&[sent("heartbeat_response", 2, 0, 0)], "term 2 on its own disk");
-    after_start(&[sent("pre_vote", 2, 2, 0)], "");
+    after_start(&[&voted(OWN)[..], &[sent(MessageKind::Vote, 2, 2, 0)]].concat(), "");
+    after_start(&[&voted(0)[..], &[sent(MessageKind::Vote, 2, 2, 0)]].concat(), "its vote for b");
+    after_start(&[sent(MessageKind::HeartbeatResponse, 2, 0, 0)], "term 2 on its own disk");
+    after_start(&[sent(MessageKind::PreVote, 2, 2, 0)], "");
     let rejection = |rejects| NodeEvent::Sent {
         to: MemberId(OTHER),
-        kind: "vote_response",
+        kind: MessageKind::VoteResponse,
         term: Term(1),
         index: Index(0),
         commit: Index(0),
+        entries: 0,
         rejects,
     };
     after_start(&[rejection(true)], "");
@@ -105,7 +106,7 @@ fn votes_and_terms_are_durable_before_they_are_sent() {
 
 #[test]
 fn entries_are_durable_before_they_are_accepted() {
-    let accepts = |index| sent("append_response", 1, index, 0);
+    let accepts = |index| sent(MessageKind::AppendResponse, 1, index, 0);
     after_start(&[appended(3, 1), written(1, 1, 0, 2, 3), accepts(2), durable(1), accepts(3)], "");
     after_start(&[appended(3, 1), written(1, 1, 0, 2, 3), accepts(3)], "entry 3 on its own disk");
     // Another entry has taken the place of the durable one.
@@ -136,7 +137,7 @@ fn conf_changes_come_one_after_another() {
     // A member must not tell a peer or a caller that a conf change is committed before its own disk has that commit
     // index.
     let term = [written(1, 2, 0, 2, 0), durable(1)];
-    let heartbeat = || sent("heartbeat", 2, 0, 3);
+    let heartbeat = || sent(MessageKind::Heartbeat, 2, 0, 3);
     let told = "its disk to know that conf change 3 is committed";
     after_start(&[&term[..], &change(3), &[written(2, 2, 0, 3, 3), heartbeat()]].concat(), told);
     after_start(&[&term[..], &change(3), &[written(2, 2, 0, 3, 3), durable(2), heartbeat()]].concat(), "");
@@ -144,35 +145,48 @@ fn conf_changes_come_one_after_another() {
     after_start(&[&change(3)[..], &[written(1, 2, 0, 2, 3), durable(1), acknowledged]].concat(), told);
 }
 
-fn received(kind: &'static str, from: u64, term: u64) -> NodeEvent {
+fn received(kind: MessageKind, from: u64, term: u64) -> NodeEvent {
     NodeEvent::Received { from: MemberId(from), kind, term: Term(term), index: Index(0), rejects: false }
 }
 
 #[test]
 fn a_member_that_hears_from_its_leader_grants_no_vote() {
-    let votes = [received("vote", OTHER, 2), written(1, 2, OTHER, 2, 0), durable(1), sent("vote_response", 2, 0, 0)];
+    let votes = [
+        received(MessageKind::Vote, OTHER, 2),
+        written(1, 2, OTHER, 2, 0),
+        durable(1),
+        sent(MessageKind::VoteResponse, 2, 0, 0),
+    ];
     after_start(&votes, "");
-    let hears = [&[written(0, 1, 0, 2, 0), received("heartbeat", 13, 1)][..], &votes].concat();
+    let hears = [&[written(0, 1, 0, 2, 0), received(MessageKind::Heartbeat, 13, 1)][..], &votes].concat();
     after_start(&hears, "no vote");
     // The leader transfers its leadership.
-    after(&[received("timeout_now", 13, 1)], &hears, "");
-    after(&[received("timeout_now", 13, 0)], &hears, "no vote");
+    after(&[received(MessageKind::TimeoutNow, 13, 1)], &hears, "");
+    after(&[received(MessageKind::TimeoutNow, 13, 0)], &hears, "no vote");
     // Two requests from the target of a leader transfer arrive together: its vote request, and a pre-vote request for a
     // later term.
-    let asked_again = [received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
-    after(&[received("timeout_now", 13, 1)], &[&hears[..3], &asked_again].concat(), "");
+    let asked_again = [received(MessageKind::PreVote, OTHER, 3), sent(MessageKind::PreVoteResponse, 3, 0, 0)];
+    after(&[received(MessageKind::TimeoutNow, 13, 1)], &[&hears[..3], &asked_again].concat(), "");
     after_start(&[&hears[..3], &asked_again].concat(), "no vote");
 }
 
 #[test]
 fn a_member_may_repeat_its_vote_and_does_not_hear_a_removed_leader() {
-    let asked_again = [received("heartbeat", OTHER, 2), received("vote", OTHER, 2), sent("vote_response", 2, 0, 0)];
+    let asked_again = [
+        received(MessageKind::Heartbeat, OTHER, 2),
+        received(MessageKind::Vote, OTHER, 2),
+        sent(MessageKind::VoteResponse, 2, 0, 0),
+    ];
     after_start(&[&[written(1, 2, OTHER, 2, 0), durable(1)][..], &asked_again].concat(), "");
     let has = |voters: &[u64]| {
         let voters = voters.iter().copied().map(MemberId).collect();
         [NodeEvent::ConfChangeApplied { index: Index(2), voters, learners: vec![], valid: true }]
     };
-    let asked = [received("heartbeat", 13, 1), received("pre_vote", OTHER, 2), sent("pre_vote_response", 2, 0, 0)];
+    let asked = [
+        received(MessageKind::Heartbeat, 13, 1),
+        received(MessageKind::PreVote, OTHER, 2),
+        sent(MessageKind::PreVoteResponse, 2, 0, 0),
+    ];
     after_start(&[&has(&[OWN, OTHER, 13])[..], &has(&[OWN, OTHER]), &asked].concat(), "");
     after_start(&[&has(&[OWN, OTHER, 13])[..], &has(&[OWN, 13]), &asked].concat(), "no vote");
 }
@@ -180,25 +194,29 @@ fn a_member_may_repeat_its_vote_and_does_not_hear_a_removed_leader() {
 /// After a pause, the messages of several terms arrive together.
 #[test]
 fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
-    let asked = [received("heartbeat", 13, 1), received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
+    let asked = [
+        received(MessageKind::Heartbeat, 13, 1),
+        received(MessageKind::PreVote, OTHER, 3),
+        sent(MessageKind::PreVoteResponse, 3, 0, 0),
+    ];
     let after_these = |events: &[NodeEvent], message| after_start(&[events, &asked].concat(), message);
-    for kind in ["vote", "append", "append_response"] {
+    for kind in [MessageKind::Vote, MessageKind::Append, MessageKind::AppendResponse] {
         after_these(&[received(kind, 14, 2)], "");
     }
-    for kind in ["pre_vote", "pre_vote_response"] {
+    for kind in [MessageKind::PreVote, MessageKind::PreVoteResponse] {
         after_these(&[received(kind, 14, 2)], "no vote");
     }
     // The member still answers in its old term, which shows that it has ignored the vote request. So it still hears
     // from its leader.
-    after_these(&[received("vote", 14, 2), sent("heartbeat_response", 1, 0, 0)], "no vote");
+    after_these(&[received(MessageKind::Vote, 14, 2), sent(MessageKind::HeartbeatResponse, 1, 0, 0)], "no vote");
 }
 
 #[test]
 fn a_candidate_has_pre_votes_of_a_majority_and_a_leader_its_votes() {
     let voters = [OWN, OTHER, 13].map(MemberId).to_vec();
     let configured = NodeEvent::ConfChangeApplied { index: Index(2), voters, learners: vec![], valid: true };
-    let stands = NodeEvent::RoleChanged { role: Role::Candidate, term: Term(2), leader: MemberId(0) };
+    let stands = NodeEvent::RoleChanged { role: Role::Candidate, term: Term(2), leader: None };
     after_start(&[configured.clone(), stands.clone()], "pre-votes of a majority of 3 voters");
     after_start(&[configured.clone(), leads(2)], "votes of a majority of 3 voters");
-    after_start(&[configured, received("timeout_now", OTHER, 1), stands], "");
+    after_start(&[configured, received(MessageKind::TimeoutNow, OTHER, 1), stands], "");
 }

@@ -317,7 +317,7 @@ fn only_a_new_member_that_has_known_a_leader_may_create_watches_late() {
     let is_late = |term, leader, serves| {
         let recovered = NodeEvent::Recovered {
             term: Term(term),
-            vote: MemberId(0),
+            vote: None,
             commit: Index(0),
             before: Index(0),
             last: Index(0),
@@ -327,7 +327,8 @@ fn only_a_new_member_that_has_known_a_leader_may_create_watches_late() {
             digest: Digest(0),
             members: Box::default(),
         };
-        let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: MemberId(leader) };
+        let follows =
+            NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: MemberId::unless_zero(leader) };
         let own = [recovered, follows, NodeEvent::Serving].into_iter().take(2 + usize::from(serves));
         let keys = Keys::all();
         let watch = Watch {

@@ -34,7 +34,7 @@ pub struct Requests {
     /// The index and revision of an `Acknowledged` event whose answer has not followed yet.
     acknowledged: Option<(Index, Revision)>,
     /// The term and the leader that the replica last reported.
-    leader: (Term, MemberId),
+    leader: (Term, Option<MemberId>),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -137,7 +137,7 @@ impl Requests {
             (.., Some((_, revision))) if revision != answer.revision => false,
             (_, Err(error), _) => entry.is_none() || error.is_definite(),
             (Request::Lease, ..) | (Request::Write, _, Some(_)) => true,
-            (Request::Transfer(to), ..) => self.leader == (answer.term, to),
+            (Request::Transfer(to), ..) => self.leader == (answer.term, Some(to)),
             (Request::ConfChange, Ok(Response::Members(members)), Some((index, _))) => {
                 ledger.configurations.get(&index) == Some(&members.configuration())
             }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use detcd_core::{
     consensus::{Message, hash_entry},
-    event::{NodeEvent, Role},
+    event::{MessageKind, NodeEvent, Role},
     format::wal::HardState,
     proto::raftpb,
     replica::{Input, Output, Persist, Recovered, SnapshotRecord},
@@ -153,7 +153,7 @@ impl Storage {
     fn send(&self, message: &Message, durable: &Recovered) -> Kept {
         let index = message.index();
         match message.kind() {
-            "pre_vote" if self.is_log_at_rest => {
+            MessageKind::PreVote if self.is_log_at_rest => {
                 let mut bytes = Vec::new();
                 message.encode(&mut bytes);
                 let term = Term(raftpb::Message::decode(&bytes[..]).expect("it was just encoded").log_term());
@@ -161,7 +161,7 @@ impl Storage {
             }
             // The acknowledgement is checked only if the disk has no later term, because a later leader may have
             // replaced the entry.
-            "append_response" if !message.rejects() && durable.hard_state.term <= message.term() => {
+            MessageKind::AppendResponse if !message.rejects() && durable.hard_state.term <= message.term() => {
                 require(index <= durable.last(), || format!("accepts entry {index} before it is on its disk"))
             }
             _ => Ok(()),

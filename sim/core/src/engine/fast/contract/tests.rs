@@ -101,8 +101,7 @@ fn applies(index: u64) -> Output {
 #[test]
 fn wrong_messages_are_found() {
     let pre_vote = |from| message(MessageType::MsgPreVote, from);
-    let campaigns =
-        Output::Note(NodeEvent::RoleChanged { role: Role::PreCandidate, term: Term(1), leader: MemberId(0) });
+    let campaigns = Output::Note(NodeEvent::RoleChanged { role: Role::PreCandidate, term: Term(1), leader: None });
     check(Input::InboxEmpty, &[Output::Send(pre_vote(OWN))], "before its first input");
     check(READ, &[Output::Send(pre_vote(3))], "in the name of");
     check(READ, &[campaigns, Output::Send(pre_vote(OWN))], "wrongly claims a log");

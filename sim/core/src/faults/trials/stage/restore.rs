@@ -9,7 +9,7 @@ use detcd_core::{
         command::{Command, LoggedCommand, Put},
         membership::{self, ConfChange, cluster_id},
     },
-    types::{Index, LeaseId, MemberId, RequestId, Term},
+    types::{Index, LeaseId, RequestId, Term},
 };
 use detcd_node::storage::snapshots::SnapshotEncoder;
 use serde::Deserialize;
@@ -72,7 +72,7 @@ pub async fn write(all: &[Member], at: usize, backup: Backup) {
     let (mut writer, mut log) = (Writer::new(0), Vec::new());
     writer.begin(&mut log, Metadata { member: members[at].id, cluster: cluster_id(&members) }, None);
     writer.snapshot(&mut log, &WalSnapshot { index, term: TERM, conf_state: Some(conf_state) });
-    writer.state(&mut log, HardState { term: TERM, vote: MemberId(0), commit: index });
+    writer.state(&mut log, HardState { term: TERM, vote: None, commit: index });
     damage::write(disk, &Path::new(LOG).join(wal::segment_name(0, Index(0))), log).await;
 
     let snapshot = Snapshot(Box::new(state_machine));

@@ -1,5 +1,5 @@
 //! Tests with members that ask for pre-votes while their leader is alive.
-use detcd_history::node::{Index, MemberId, NodeEvent, PersistId, Role};
+use detcd_history::node::{Index, MemberId, MessageKind, NodeEvent, PersistId, Role};
 
 use super::story::{Story, TERM};
 
@@ -10,17 +10,16 @@ const RULES: &str = "raft_rules";
 #[test]
 fn a_heartbeat_of_the_same_instant_does_not_forbid_pre_votes() {
     let persist = PersistId(1);
-    let written = NodeEvent::PersistStarted {
-        persist,
+    let written =
+        NodeEvent::PersistStarted { persist, term: TERM, vote: None, commit: Index(0), last: None, snapshot: None };
+    let heartbeat = NodeEvent::Received {
+        from: MemberId(1),
+        kind: MessageKind::Heartbeat,
         term: TERM,
-        vote: MemberId(0),
-        commit: Index(0),
-        last: None,
-        snapshot: None,
+        index: Index(0),
+        rejects: false,
     };
-    let heartbeat =
-        NodeEvent::Received { from: MemberId(1), kind: "heartbeat", term: TERM, index: Index(0), rejects: false };
-    let asks = NodeEvent::RoleChanged { role: Role::PreCandidate, term: TERM, leader: MemberId(0) };
+    let asks = NodeEvent::RoleChanged { role: Role::PreCandidate, term: TERM, leader: None };
     let heard = Story::of_voters(1).at(2, written).at(2, heartbeat);
     heard.clone().at(2, asks.clone()).holds(RULES);
     heard.after_ms(1).at(2, asks).breaks(RULES, "no election while a leader is alive");

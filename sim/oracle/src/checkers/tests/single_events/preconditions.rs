@@ -1,7 +1,7 @@
 //! Tests with members that accept what they must refuse.
 use detcd_history::{
     Damage, Event, OperatorRequest,
-    node::{Index, MemberId, NodeEvent, PersistId},
+    node::{Index, MemberId, MessageKind, NodeEvent, PersistId},
 };
 
 use super::story::{Story, TERM, node};
@@ -9,7 +9,7 @@ use super::story::{Story, TERM, node};
 const PRECONDITIONS: &str = "preconditions";
 
 fn accepts(story: Story, member: u64, change: OperatorRequest, connected: &[u64]) -> Story {
-    story.then(Event::Accepted { node: node(member), change, connected: connected.into() })
+    story.then(Event::Accepted { node: node(member), request: 1, change, member: 0, connected: connected.into() })
 }
 
 #[test]
@@ -37,13 +37,13 @@ fn only_the_leader_promotes_and_only_a_learner_that_has_caught_up() {
         let written = NodeEvent::PersistStarted {
             persist,
             term: TERM,
-            vote: MemberId(1),
+            vote: Some(MemberId(1)),
             commit: Index(1),
             last,
             snapshot: None,
         };
         let story = Story::of_voters(3).at(1, written).at(1, NodeEvent::Persisted { persist });
-        let story = story.messages(&[4], 1, "append_response", acknowledged);
+        let story = story.messages(&[4], 1, MessageKind::AppendResponse, acknowledged);
         accepts(story, member, OperatorRequest::Promote { member: 4 }, &[2, 3, 4])
     };
     promotes(1, 90).holds(PRECONDITIONS);
@@ -54,8 +54,8 @@ fn only_the_leader_promotes_and_only_a_learner_that_has_caught_up() {
 #[test]
 fn a_member_with_a_wrong_directory_hears_nothing_from_those_that_can_tell() {
     let wrong = Story::of_voters(3).then(Event::WrongDirectory { node: node(3), known_to: [1].into() });
-    wrong.clone().messages(&[2], 3, "pre_vote", 0).holds(PRECONDITIONS);
-    wrong.clone().messages(&[1], 3, "heartbeat", 0).breaks(PRECONDITIONS, "no message from 1");
+    wrong.clone().messages(&[2], 3, MessageKind::PreVote, 0).holds(PRECONDITIONS);
+    wrong.clone().messages(&[1], 3, MessageKind::Heartbeat, 0).breaks(PRECONDITIONS, "no message from 1");
     let forgotten = wrong.then(Event::Tampered { node: node(1), damage: Damage::Replaced });
-    forgotten.messages(&[1], 3, "heartbeat", 0).holds(PRECONDITIONS);
+    forgotten.messages(&[1], 3, MessageKind::Heartbeat, 0).holds(PRECONDITIONS);
 }

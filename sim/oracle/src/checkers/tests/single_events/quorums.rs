@@ -1,7 +1,7 @@
 //! Tests with members that act without a quorum, although nothing goes wrong.
 use detcd_history::{
     Answer, Body, Event, Keys, LeaseAnswer, OpId, Outcome, Range, Request,
-    node::{Digest, Index, MemberId, NodeEvent, RequestId, Revision},
+    node::{Digest, Index, MemberId, MessageKind, NodeEvent, RequestId, Revision},
 };
 
 use super::story::{Story, TERM, node};
@@ -18,7 +18,9 @@ fn read(before: Story, member: u64, meanwhile: impl FnOnce(Story) -> Story) -> S
 }
 
 fn confirmed_by(story: Story, voters: &[u64]) -> Story {
-    story.messages(voters, 1, "heartbeat_response", 0).at(1, NodeEvent::ReadConfirmed { index: Index(1), term: TERM })
+    story
+        .messages(voters, 1, MessageKind::HeartbeatResponse, 0)
+        .at(1, NodeEvent::ReadConfirmed { index: Index(1), term: TERM })
 }
 
 #[test]
@@ -35,7 +37,9 @@ fn a_read_needs_a_quorum_of_voters_after_its_call() {
 
 #[test]
 fn a_follower_and_its_leader_are_a_quorum_of_three_but_not_of_five() {
-    let asks = |story: Story| story.messages(&[2], 1, "read_index", 0).messages(&[1], 2, "read_index_response", 1);
+    let asks = |story: Story| {
+        story.messages(&[2], 1, MessageKind::ReadIndex, 0).messages(&[1], 2, MessageKind::ReadIndexResponse, 1)
+    };
     read(Story::of_voters(3), 2, asks).holds(QUORUMS);
     read(Story::of_voters(5), 2, asks).breaks(QUORUMS, "a quorum to confirm");
     read(Story::of_voters(3), 2, |story| confirmed_by(story, &[2, 3])).breaks(QUORUMS, "a quorum to confirm");
@@ -71,7 +75,9 @@ fn a_renewal_needs_a_quorum_within_an_election_timeout_on_the_leaders_clock() {
 #[test]
 fn a_commit_needs_the_acknowledgements_of_a_quorum_of_voters() {
     let commits = |from: &[u64], index| {
-        Story::of_voters(4).messages(from, 1, "append_response", index).at(1, NodeEvent::Committed { index: Index(5) })
+        Story::of_voters(4)
+            .messages(from, 1, MessageKind::AppendResponse, index)
+            .at(1, NodeEvent::Committed { index: Index(5) })
     };
     commits(&[2, 3], 5).holds(QUORUMS);
     commits(&[2, 3], 4).breaks(QUORUMS, "to have acknowledged");

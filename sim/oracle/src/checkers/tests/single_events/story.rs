@@ -1,18 +1,27 @@
 //! Short histories that are written by hand, for rules about single events.
+use std::sync::Arc;
+
 use detcd_history::{
     Event, Nanos, NodeNumber, Stamped,
-    node::{Index, MemberId, NodeEvent, Role, Term},
+    node::{Index, MemberId, MessageKind, NodeEvent, Role, Term},
 };
 
-use crate::checkers::{Checkers, Verdict, all, tests::CONFIG};
+use crate::checkers::{CheckerConfig, Checkers, Delays, Verdict, all, tests::CONFIG};
 
 pub const TERM: Term = Term(2);
 
 /// A hand-written history, in which the member on node n has the id n.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Story {
+    config: CheckerConfig,
     events: Vec<Stamped>,
     now: Nanos,
+}
+
+impl Default for Story {
+    fn default() -> Story {
+        Story { config: CONFIG, events: Vec::new(), now: Nanos(0) }
+    }
 }
 
 impl Story {
@@ -27,7 +36,32 @@ impl Story {
                 NodeEvent::ConfChangeApplied { index: Index(1), voters: voters.clone(), learners, valid: true };
             story = story.then(Event::Started { node: node(member), member }).at(member, applied);
         }
-        story.at(1, NodeEvent::RoleChanged { role: Role::Leader, term: TERM, leader: MemberId(1) })
+        story.at(1, NodeEvent::RoleChanged { role: Role::Leader, term: TERM, leader: Some(MemberId(1)) })
+    }
+
+    /// Three voters that have applied the conf changes of a new cluster one by one.
+    pub fn of_founders() -> Story {
+        let applies = |story: Story, member| {
+            (1..=3).fold(story.then(Event::Started { node: node(member), member }), |story, index| {
+                let voters = (1..=index).map(MemberId).collect();
+                let index = Index(index);
+                story.at(member, NodeEvent::ConfChangeApplied { index, voters, learners: Vec::new(), valid: true })
+            })
+        };
+        (1..=3).fold(Story::default(), applies)
+    }
+
+    /// Like [`Story::of_voters`], in a world in which each message takes 10 ms, and after a long time without a fault.
+    pub fn of_quiet_voters(count: u64) -> Story {
+        let delays = Delays { peer_ns: 10_000_000, client_ns: 1_000_000, sync_ns: 100_000, processor_ns: 0 };
+        let story = Story { config: CheckerConfig { delays, is_exact: true, ..CONFIG }, ..Story::of_voters(count) };
+        story.healthy(1..=count + 1).after_ms(10_000)
+    }
+
+    /// Adds the event which says that no fault affects these members.
+    pub fn healthy(self, members: impl IntoIterator<Item = u64>) -> Story {
+        let nodes: Arc<[_]> = members.into_iter().map(node).collect();
+        self.then(Event::Healthy { nodes: nodes.clone(), unaffected: nodes, is_changing: false })
     }
 
     pub fn then(mut self, event: Event) -> Story {
@@ -48,10 +82,18 @@ impl Story {
     }
 
     /// Adds the events for sending and receiving one message from each member in `from` to the member `to`.
-    pub fn messages(self, from: &[u64], to: u64, kind: &'static str, index: u64) -> Story {
+    pub fn messages(self, from: &[u64], to: u64, kind: MessageKind, index: u64) -> Story {
         let index = Index(index);
         from.iter().fold(self, |story, from| {
-            let sent = NodeEvent::Sent { to: MemberId(to), kind, term: TERM, index, commit: Index(0), rejects: false };
+            let sent = NodeEvent::Sent {
+                to: MemberId(to),
+                kind,
+                term: TERM,
+                index,
+                commit: Index(0),
+                entries: 0,
+                rejects: false,
+            };
             let received = NodeEvent::Received { from: MemberId(*from), kind, term: TERM, index, rejects: false };
             story.at(*from, sent).at(to, received)
         })
@@ -73,7 +115,7 @@ impl Story {
     }
 
     fn verdict(&self, checker: &str) -> Option<Verdict> {
-        let mut checkers = Checkers::new(all(&CONFIG).into_iter().filter(|(name, _)| *name == checker).collect());
+        let mut checkers = Checkers::new(all(&self.config).into_iter().filter(|(name, _)| *name == checker).collect());
         self.events.iter().for_each(|event| checkers.observe(event));
         checkers.finish().pop().map(|(_, verdict)| verdict)
     }

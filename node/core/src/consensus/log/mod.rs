@@ -2,6 +2,8 @@
 //!
 //! The log holds recent entries only. Earlier entries are applied to the state machine and compacted. A follower that
 //! needs a compacted entry gets a snapshot instead.
+mod compaction;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;

@@ -11,8 +11,9 @@
 use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
-use super::{Recovered, conf_change_entry};
+use super::Recovered;
 use crate::{
+    replica::conf_change_entry,
     state_machine::command::LeaseFields,
     types::{Index, Term},
 };

@@ -2,7 +2,9 @@
 //!
 //! raft-rs draws a random timeout of its own whenever a member changes its role. This module replaces that timeout
 //! before a tick can read it.
-use raft::{Raft, StateRole, eraftpb::Message};
+mod pre_votes;
+
+use raft::{INVALID_ID, Raft, StateRole, eraftpb::Message};
 
 use super::{Consensus, Timing, log::Log};
 use crate::{image, types::MemberId};
@@ -64,7 +66,7 @@ impl ElectionTimer {
             self.last_term_and_role = role;
             self.draws += 1;
         }
-        if raft.state == StateRole::Candidate || self.ranks_losers && self.has_lost && raft.leader_id == 0 {
+        if raft.state == StateRole::Candidate || self.ranks_losers && self.has_lost && raft.leader_id == INVALID_ID {
             let rank = raft.prs().conf().voters().ids().iter().filter(|id| *id < self.id.0).count();
             return raft.set_randomized_election_timeout(candidate_timeout(self.min_timeout, raft.term, rank));
         }

@@ -1,4 +1,6 @@
 //! The inputs for starting a replica: its configuration, and the state that was recovered from its files.
+mod foreign_entries;
+
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Persist, Snapshot, conf_change_entry};
@@ -224,6 +226,6 @@ pub fn bootstrap_log(initial_members: &[Member]) -> Recovered {
     });
     let entries: Vec<_> = entries.collect();
     let commit = Index(entries.len() as u64);
-    let hard_state = HardState { term: Term(1), vote: MemberId(0), commit };
+    let hard_state = HardState { term: Term(1), vote: None, commit };
     Recovered { hard_state, entries, ..Recovered::default() }
 }

@@ -10,17 +10,17 @@
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 
-use super::Consensus;
+use crate::consensus::Consensus;
 
 impl Consensus {
     /// Stamps a pre-vote request with the current tick. Call it for each message that is about to be sent.
-    pub(super) fn date_pre_vote(&self, message: &mut Message) {
+    pub(in crate::consensus) fn date_pre_vote(&self, message: &mut Message) {
         if message.msg_type == MessageType::MsgRequestPreVote {
             message.context = Bytes::copy_from_slice(&self.ticks.to_be_bytes());
         }
     }
 
-    pub(super) fn step_pre_vote(&mut self, question: Message) {
+    pub(in crate::consensus) fn step_pre_vote(&mut self, question: Message) {
         let date = question.context.clone();
         let earlier = self.raft.msgs.len();
         let _ = self.raft.step(question); // An error means that raft-rs ignores the message.
@@ -33,7 +33,7 @@ impl Consensus {
 
     /// Whether `answer` responds to a pre-vote request that is older than the longest election timeout. A voter that is
     /// this slow could not answer in time in the real election either.
-    pub(super) fn is_late_answer(&self, answer: &Message) -> bool {
+    pub(in crate::consensus) fn is_late_answer(&self, answer: &Message) -> bool {
         let recent = self.ticks.saturating_sub(2 * self.timer.min_timeout() as u64)..=self.ticks;
         answer.context.first_chunk().is_some_and(|date| !recent.contains(&u64::from_be_bytes(*date)))
     }

@@ -2,12 +2,15 @@
 //!
 //! The users are root and `u1`, `u2` and so on. At first `u1` has the role `r1`. Root is never deleted and keeps its
 //! password, so that operators can always log in.
+mod near_miss;
+
 use std::collections::BTreeMap;
 
 use detcd_history::{Auth, Body, Keys, OpId, Outcome, Permission, ROOT, Request, Text, Token};
 use detcd_oracle::model::Refusal;
-use detcd_world::seed::Draw;
+use detcd_world::seed::{Draw, Seed};
 
+pub use self::near_miss::near_miss;
 use super::{WorkloadOptions, keys_end};
 
 /// The passwords that users may have. Each user starts with the first.
@@ -97,9 +100,11 @@ impl Accounts {
         let refusal = outcome.trouble().and_then(Refusal::of);
         match (request, outcome) {
             (Auth::LogIn(user, _), Outcome::Ok(answer)) if let Body::Token(text) = &answer.body => {
-                self.tokens.push((Token { user: user.clone(), login: op.0 }, text.clone()));
+                self.tokens.push((Token::new(user.clone(), op.0), text.clone()));
             }
-            (Auth::LogIn(user, wrong), _) if refusal == Some(Refusal::LogInFailed) && &**user != ROOT => {
+            (Auth::LogIn(user, wrong), _)
+                if refusal == Some(Refusal::LogInFailed) && &**user != ROOT && PASSWORDS.contains(&&**wrong) =>
+            {
                 self.passwords.insert(user.clone(), PASSWORDS[usize::from(**wrong == *PASSWORDS[0])].into());
             }
             (Auth::AddUser(user, password) | Auth::ChangePassword(user, password), Outcome::Ok(_)) => {
@@ -117,7 +122,12 @@ impl Accounts {
 
     /// A login request with the password that the user probably has.
     pub fn log_in(&self, user: &Text) -> Auth {
-        Auth::LogIn(user.clone(), self.passwords.get(user).cloned().unwrap_or_else(|| PASSWORDS[0].into()))
+        Auth::LogIn(user.clone(), self.password(user))
+    }
+
+    /// The password that the user probably has.
+    pub fn password(&self, user: &Text) -> Text {
+        self.passwords.get(user).cloned().unwrap_or_else(|| PASSWORDS[0].into())
     }
 
     /// The user's latest token.
@@ -125,18 +135,33 @@ impl Accounts {
         self.tokens.iter().rev().map(|(token, _)| token).find(|token| token.user == *user).cloned()
     }
 
+    /// The text that a call with this token carries.
     pub fn text(&self, token: &Token) -> Text {
-        let known = self.tokens.iter().rev().find(|(other, _)| other == token);
-        known.map_or_else(|| FORGED.into(), |(_, text)| text.clone())
+        let Some(at) = self.tokens.iter().rposition(|(known, _)| known.login == token.login) else {
+            return FORGED.into();
+        };
+        let text = &self.tokens[at].1;
+        let Some(number) = token.near_miss else { return text.clone() };
+        let (_, other) = &self.tokens[at.saturating_sub(1)];
+        let mut draw = Seed(number.into()).draws();
+        loop {
+            // Two JWTs may differ in so little that a near miss of one is the other.
+            let wrong = near_miss(&mut draw, text, other);
+            if self.tokens.iter().all(|(_, right)| **right != wrong) {
+                return wrong.into();
+            }
+        }
     }
 
-    /// Picks an unusual token: none, a forged one, or an earlier one of any user.
+    /// Picks an unusual token: none, a forged one, an earlier one of any user, or a near miss of root's latest token,
+    /// which would permit everything.
     pub fn odd_token(&self, draw: &mut Draw) -> Option<Token> {
         let earlier = self.tokens.iter().rev().nth(draw.below(EARLIER_TOKENS) as usize);
-        match draw.below(4) {
+        match draw.below(8) {
             0 => None,
-            1 => Some(Token { user: Text::default(), login: 0 }),
-            _ => earlier.map(|(token, _)| token.clone()),
+            1 => Some(Token::new(Text::default(), 0)),
+            2..5 => earlier.map(|(token, _)| token.clone()),
+            _ => Some(Token { near_miss: Some(draw.below(1 << 30) as u32), ..self.token(&ROOT.into())? }),
         }
     }
 }
