@@ -10,8 +10,8 @@
 //!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`, `queues`.
 //! - The answers to other clients, if the members are real processes: `revisions`.
 //! - The experiments that faults run beside the cluster: `trials`, `copies`.
-//! - Timing: `bounded_latency`, `quiet_cluster`, `handovers`, `availability`, `recovery`, `failed_calls`. In a scenario
-//!   that breaks the cluster on purpose, `expected_outage` runs.
+//! - Timing: `bounded_latency`, `quiet_cluster`, `handovers`, `checkpoints`, `availability`, `recovery`,
+//!   `failed_calls`. In a scenario that breaks the cluster on purpose, `expected_outage` runs.
 //!
 //! The tests show that each checker can fail: they change one event of a correct history and expect a violation.
 //!
@@ -20,6 +20,7 @@ mod access;
 mod answers;
 mod availability;
 mod bounded_latency;
+mod checkpoints;
 mod contests;
 mod copies;
 mod durability;
@@ -169,7 +170,7 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 /// Reports show violations in the order of this list. The list begins with the most convincing evidence: a value that a
 /// client read and that no correct store returns. Contradictions in the log, which only an expert can judge, come
 /// later.
-pub const CHECKERS: [(&str, Make); 28] = [
+pub const CHECKERS: [(&str, Make); 29] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
     ("serializable_reads", |config| make(serializable_reads::SerializableReads::new(config.has_services))),
@@ -194,6 +195,7 @@ pub const CHECKERS: [(&str, Make); 28] = [
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
     ("quiet_cluster", |config| make(quiet_cluster::QuietCluster::new(config)).filter(|_| config.is_orderly())),
     ("handovers", |config| make(handovers::Handovers::new(config)).filter(|_| config.is_orderly())),
+    ("checkpoints", |config| make(checkpoints::Checkpoints::new(config))),
     ("availability", |config| match config.expected_outcome {
         ExpectedOutcome::Converges => make(availability::Availability::new(config)),
         _ => None,
@@ -212,8 +214,8 @@ pub const CHECKERS: [(&str, Make); 28] = [
 /// The checkers that are left out of the results if they had nothing to check. These checkers look only at events that
 /// certain faults record, at messages that a member need not send, or at times without faults. A scenario that needs
 /// those events must require them itself.
-const OPTIONAL: [&str; 7] =
-    ["watch_progress", "queues", "trials", "copies", "preconditions", "quiet_cluster", "handovers"];
+const OPTIONAL: [&str; 8] =
+    ["watch_progress", "queues", "trials", "copies", "preconditions", "quiet_cluster", "handovers", "checkpoints"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))

@@ -19,7 +19,7 @@ pub fn draw(seed: u64) -> String {
     let returns = Vec::from_iter(starts.iter().map(|start| start + away_ms + draw.between(1, 3)));
     let [first, second] = [(); 2].map(|()| draw.one_of(&["kill", "power_loss"]));
     let lines = [
-        frame(&mut draw, election, 5 * ms + ROUNDS * round_ms, &[3, 3, 4]),
+        frame(&mut draw, election, 5 * ms + ROUNDS * round_ms, &[3, 3, 4], false),
         "workload = { ops_per_second = 80, timeout_ms = 1_200, edges = true }".into(),
         fault_list(&[
             format!("kind = '{first}', on = 'follower', at_ms = {starts:?}, duration_ms = {away_ms}"),

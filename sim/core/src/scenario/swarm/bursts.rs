@@ -30,8 +30,9 @@ pub fn orderly(seed: u64) -> String {
     // In a run with users, each client makes one call at a time. If a client's many concurrent calls were all told to
     // log in, the `failed_calls` checker would take it to be locked out.
     let clients = if draw.chance(25) { "clients = 30, users = 2" } else { "clients = 10, calls_at_once = 20" };
+    let is_slow = draw.chance(40);
     let lines = [
-        frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5]),
+        frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5], is_slow),
         format!(
             "workload = {{ {clients}, awaits_greeting = true, ops_per_second = {}, load_ms = {load_ms}, rest_ms = {}, \
              late_rate_percent = 10, timeout_ms = {}, mix = {{ rare = 5 }} }}",
@@ -57,7 +58,7 @@ pub fn quiet(seed: u64) -> String {
     let fault = scaled(draw.one_of(&LOSING), election);
     let on = draw.one_of(&["leader", "leader", "follower"]);
     let lines = [
-        frame(&mut draw, election, bursts * cycle_ms, &[2, 3, 3, 3, 4, 5]),
+        frame(&mut draw, election, bursts * cycle_ms, &[2, 3, 3, 3, 4, 5], false),
         format!(
             "workload = {{ calls_at_once = 4, ops_per_second = 400, load_ms = {load_ms}, rest_ms = {}, timeout_ms = 1_200, edges = true, \
              mix = {{ lease = 0, txn = 30 }} }}",
@@ -70,21 +71,26 @@ pub fn quiet(seed: u64) -> String {
 }
 
 /// Generates the scenario lines for the run's duration, the cluster and the network. The cluster size is picked from
-/// `nodes`. The members' limits are not lowered, because a burst would then exceed the latency bound.
-pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
+/// `nodes`. The members' limits are not lowered, because a burst would then exceed the latency bound. If `is_slow`, a
+/// round trip takes almost a heartbeat interval, and a write takes longer than one.
+pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64], is_slow: bool) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);
     let nodes = draw.one_of(nodes);
     let options = member_options(draw, true);
+    let latency = if is_slow {
+        format!("latency_us_min = {us}, latency_us_mean = {us}", us = 90 * ms)
+    } else {
+        format!("latency_us_mean = {}", draw.one_of(&[400, 1_000, 20 * ms]))
+    };
     format!(
         "run_ms = {run_ms}\nrecovery_phase_ms = {}\n\
          cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}\n\
-         network = {{ retransmission_ms = {}, latency_us_mean = {} }}",
+         network = {{ retransmission_ms = {}, {latency} }}",
         30 * ms,
         ms / 5,
         options.fields.join(", "),
         limits(draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 0, 20, options.computation_us).join(", "),
         ms / 5,
-        draw.one_of(&[400, 1_000, 20 * ms])
     )
 }

@@ -5,7 +5,7 @@ use super::{
     Election, fault_list, faults,
     load::{Load, Users},
     scaled,
-    settings::{LOG_TAILS, SHORT_TIMEOUTS, USUAL_TIMEOUTS, limits, member_options, retransmissions, upkeep},
+    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions, upkeep},
     themes::Theme,
 };
 
@@ -17,9 +17,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let spares = theme.map_or_else(|| draw.between(0, 2), |theme| theme.spares).min(7 - nodes);
     // In a "quick" scenario everything is fast except the heartbeats. A task that misses a wake-up then waits for the
     // next heartbeat, which exceeds the latency bound and so reveals the bug.
-    let is_late = theme.is_some_and(|theme| theme.is_late);
     let own_limits = theme.and_then(|theme| theme.limits);
-    let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 }) && !is_late && own_limits.is_none();
+    let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 }) && own_limits.is_none();
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
     let run_ms = draw.between(40, 80) * election.0;
     let users = Users::draw(&mut draws("users"), is_quick);
@@ -28,7 +27,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     // These values fill the quota between two compactions.
     let value_bytes = value_bytes.or(has_quota.then_some(1_000));
     let log_tail_bytes = draw.one_of(theme.map_or(&LOG_TAILS, |theme| theme.log_tails));
-    let small_percent = if is_quick || is_late || own_limits.is_some() { 0 } else { draw.one_of(&[15, 30, 30, 90]) };
+    let small_percent = if is_quick || own_limits.is_some() { 0 } else { draw.one_of(&[15, 30, 30, 90]) };
     let mut faults = match theme {
         Some(theme) => theme.draw(&mut draws("faults"), election),
         None => faults::draw(&mut draws("faults"), nodes, spares, election),
@@ -40,13 +39,13 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy, value_bytes };
     let mut workload = draws("workload");
     let at_once = load.draw_calls_at_once(&mut workload);
-    let may_try = !is_quick && !is_late && users.count == 0 && !has_quota;
+    let may_try = !is_quick && users.count == 0 && !has_quota;
     match theme.and_then(|theme| theme.trial) {
         Some(trial) => faults.extend(may_try.then(|| scaled(trial, election))),
         None => faults.extend(faults::trial(&mut draws("trial"), election, run_ms, !may_try)),
     }
-    let options = member_options(&mut draws("files"), is_quick || is_late);
-    let timeouts = scaled(if is_late { SHORT_TIMEOUTS } else { USUAL_TIMEOUTS }, election);
+    let options = member_options(&mut draws("files"), is_quick);
+    let timeouts = scaled(USUAL_TIMEOUTS, election);
     let fixed_limits = own_limits.into_iter().fold(timeouts, |timeouts, own| format!("{timeouts}, {own}"));
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
@@ -62,7 +61,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
                 .join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
         ),
-        speeds(&mut draws("speeds"), election, is_quick, is_late),
+        speeds(&mut draws("speeds"), election, is_quick),
         format!("workload = {{ {} }}", load.draw(&mut workload, at_once).join(", ")),
         fault_list(&faults),
         // With random faults, the number of calls that succeed during a fault cannot be predicted. At least one must
@@ -86,10 +85,10 @@ fn raft_options(draw: &mut Draw, faults: &[String]) -> String {
 }
 
 /// Picks the speeds of the network and of the disks.
-fn speeds(draw: &mut Draw, election: Election, is_quick: bool, is_late: bool) -> String {
+fn speeds(draw: &mut Draw, election: Election, is_quick: bool) -> String {
     let retransmissions = retransmissions(draw, election).join(", ");
     let latency = if is_quick { 400 } else { draw.one_of(&[400, 1_000, 5_000]).min(election.0 * 10) };
-    let loss = if is_quick || is_late { "0" } else { draw.one_of(&["0", "0", "0.5", "2"]) };
+    let loss = if is_quick { "0" } else { draw.one_of(&["0", "0", "0.5", "2"]) };
     let sync = if is_quick { 400 } else { draw.one_of(&[400, 2_000, 10_000]).min(election.0 * 10) };
     format!(
         "network = {{ {retransmissions}, latency_us_min = 300, latency_us_mean = {latency}, loss_percent = {loss} }}\n\

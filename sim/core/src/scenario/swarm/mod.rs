@@ -7,6 +7,7 @@
 //! | file | what it generates |
 //! |---|---|
 //! | `mixed.rs` | most runs: any settings and any load, with any `faults.rs` or those of one of the `themes.rs` |
+//! | `incidents.rs` | one incident after another: delays that outlast a timeout, and procedures in which a step fails |
 //! | `storm.rs` | one election after another |
 //! | `bursts.rs` | stops in the middle of a burst of calls, and lost messages before a long silence |
 //! | `bare_quorum.rs` | the leader fails while a member that must vote lags behind |
@@ -20,6 +21,7 @@ mod drills;
 mod exact;
 mod fast;
 mod faults;
+mod incidents;
 mod load;
 mod mixed;
 mod settings;
@@ -53,9 +55,10 @@ fn draw(seed: u64) -> String {
         9..15 => bursts::orderly(seed),
         15..20 => bursts::quiet(seed),
         20..25 => drills::draw(seed),
-        25..62 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
-        62..65 => bare_quorum::draw(seed),
-        65..75 => exact::draw(seed),
+        25..43 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
+        43..65 => incidents::draw(seed),
+        65..68 => bare_quorum::draw(seed),
+        68..77 => exact::draw(seed),
         _ => mixed::draw(seed, None),
     }
 }

@@ -46,12 +46,6 @@ pub const USUAL_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, p
     peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 5E, directory_conflict_ms = 1E, \
     request_timeout_ms = 5E, conf_change_timeout_ms = 30E, removed_member_linger_ms = 60E, join_timeout_ms = 30E, \
     snapshot_stall_timeout_ms = 5E, snapshot_answer_timeout_ms = 120E, checkpoint_retry_ms = 10E";
-/// Timeouts that are so short that a fault outlasts them, and that clients and operators wait longer than members. A
-/// request times out after `3E`, because the member adds two election timeouts.
-pub const SHORT_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, peer_connect_timeout_ms = 1E, \
-    peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 2E, directory_conflict_ms = 1E, \
-    request_timeout_ms = 1E, conf_change_timeout_ms = 3.4E, removed_member_linger_ms = 10E, join_timeout_ms = 30E, \
-    snapshot_stall_timeout_ms = 2E, snapshot_answer_timeout_ms = 3E, checkpoint_retry_ms = 2E";
 
 /// Picks the limits. Each of [`SMALL_LIMITS`] is lowered with the probability `small_percent`, so that even a small
 /// workload hits it. `fixed` are the limits that the caller has chosen.

@@ -10,9 +10,6 @@ pub struct Theme {
     pub log_tails: &'static [u64],
     /// See [`Load::is_busy`](super::load::Load::is_busy).
     pub is_busy: bool,
-    /// Whether the members have [`SHORT_TIMEOUTS`](super::settings::SHORT_TIMEOUTS), and nothing but the faults delays
-    /// them.
-    pub is_late: bool,
     /// Limits that only these faults and this load reach. A theme that has some gets no other small limits.
     pub limits: Option<&'static str>,
     /// The length of the longest value, if the theme needs a certain one.
@@ -28,29 +25,14 @@ const PLAIN: Theme = Theme {
     spares: 0,
     log_tails: &LOG_TAILS,
     is_busy: false,
-    is_late: false,
     limits: None,
     value_bytes: None,
     trial: None,
     groups: &[],
 };
 
-pub const ALL: [&Theme; 14] = [
-    &MINORITIES,
-    &MINORITIES,
-    &SNAPSHOTS,
-    &SNAPSHOTS,
-    &CHANGES,
-    &CHANGES,
-    &WRONG_DISKS,
-    &LATE_CALLS,
-    &LATE_CALLS,
-    &LATE_CHANGES,
-    &LATE_SNAPSHOTS,
-    &FULL_QUEUES,
-    &FAILED_HANDOVERS,
-    &FAILED_HANDOVERS,
-];
+pub const ALL: [&Theme; 8] =
+    [&MINORITIES, &MINORITIES, &SNAPSHOTS, &SNAPSHOTS, &CHANGES, &CHANGES, &WRONG_DISKS, &FULL_QUEUES];
 
 /// The theme in which a group of members can still talk to each other, but is too small for a quorum.
 const MINORITIES: Theme = Theme {
@@ -156,74 +138,6 @@ const WRONG_DISKS: Theme = Theme {
     ..PLAIN
 };
 
-/// The theme in which a delay ends just after a timeout of calls or connections. The member has given up by then, and
-/// the work still succeeds. A request times out after `3E`, a leader gives up on its disk after `1E` and `2E`, a
-/// connection attempt ends after `2E`, and a silent connection after `5E`.
-const LATE_CALLS: Theme = Theme {
-    nodes: &[3, 3, 3, 4, 5],
-    is_late: true,
-    groups: &[
-        &[
-            "kind = 'slow_fsync', stalled = true, on = 'all', every_ms = 11E, duration_ms = [3E, 4E], keep_quorum = false",
-            "kind = 'slow_fsync', stalled = true, on = 'leader', every_ms = 7E, duration_ms = [1E, 2.6E], keep_quorum = false",
-            "kind = 'partition', shape = 'one_way_in', on = 'any', every_ms = 10E, duration_ms = [3E, 3.6E], keep_quorum = false",
-            "kind = 'partition', shape = 'one_way_out', on = 'any', every_ms = 10E, duration_ms = [3E, 3.6E], keep_quorum = false",
-            "kind = 'partition', on = 'any', every_ms = 14E, duration_ms = [5E, 5.6E], keep_quorum = false",
-            "kind = 'pause', on = 'any', every_ms = 14E, duration_ms = [5E, 5.6E], keep_quorum = false",
-        ],
-        &[
-            "",
-            "kind = 'latency', extra_ms = [1E, 1.7E], on = 'any', every_ms = 13E, duration_ms = [3E, 5E]",
-            "kind = 'latency', extra_ms = [0.2E, 0.6E], on = 'all', every_ms = 13E, duration_ms = [3E, 5E]",
-            "kind = 'slow_fsync', extra_ms = [2.8E, 3.4E], on = 'all', every_ms = 17E, duration_ms = [0.2E, 1E]",
-            "kind = 'stop', on = 'any', every_ms = 13E, duration_ms = [5E, 6E], keep_quorum = false",
-        ],
-    ],
-    ..PLAIN
-};
-
-/// The theme in which conf changes and leader transfers outlast their timeouts, or lose their answers.
-const LATE_CHANGES: Theme = Theme {
-    nodes: &[3, 3, 4],
-    spares: 1,
-    is_late: true,
-    groups: &[
-        &[
-            "kind = 'add_member', as = 'promoted', on = 'spare', every_ms = 20E, duration_ms = [14E, 19E]",
-            "kind = 'replace_member', on = 'any', every_ms = 22E, duration_ms = [16E, 21E]",
-            "kind = 'rival_operators', on = 'any', every_ms = 15E, duration_ms = [4E, 8E]",
-        ],
-        &[
-            "kind = 'reset_connections', when = 'conf_change_appended', on = 'leader', times = 9, period_ms = [1, 3], duration_ms = 4",
-            "kind = 'slow_fsync', stalled = true, when = 'conf_change_appended', times = 5, duration_ms = [3E, 4E]",
-            "kind = 'partition', when = 'conf_change_appended', on = 'leader', times = 4, duration_ms = [3E, 4E]",
-            "kind = 'pause', when = 'conf_change_applied', on = 'leader', times = 5, duration_ms = [3E, 4E]",
-        ],
-        &[
-            "kind = 'partition', shape = 'one_way_in', on = 'follower', every_ms = 15E, duration_ms = [3E, 4E]",
-            "kind = 'reset_connections', period_ms = [1E, 5E], on = 'any', every_ms = 8E, duration_ms = [10, 2E]",
-        ],
-    ],
-    ..PLAIN
-};
-
-/// The theme in which the transfer of a snapshot stalls for just over `2E`, or its answer comes just after `3E`.
-const LATE_SNAPSHOTS: Theme = Theme {
-    nodes: &[3, 3, 5],
-    log_tails: &[64],
-    is_late: true,
-    groups: &[
-        &["kind = 'kill', on = 'follower', every_ms = 14E, duration_ms = [3E, 5E]"],
-        &[
-            "kind = 'partition', when = 'snapshot_sent', times = 3, duration_ms = [2E, 3.4E], keep_quorum = false",
-            "kind = 'pause', when = 'snapshot_received', times = 3, duration_ms = [2E, 3.6E]",
-            "kind = 'slow_fsync', stalled = true, when = 'recovered', times = 4, duration_ms = [2E, 4E]",
-            "kind = 'slow_fsync', stalled = true, when = 'peer_connected', on = 'follower', times = 9, duration_ms = [3E, 4E]",
-        ],
-    ],
-    ..PLAIN
-};
-
 /// The theme in which a member reads nothing for so long that the connections to it, and then the queues, are full.
 const FULL_QUEUES: Theme = Theme {
     nodes: &[3, 3, 4],
@@ -239,29 +153,6 @@ const FULL_QUEUES: Theme = Theme {
             "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E], on = 'any', every_ms = 17E, duration_ms = [10, 1E]",
             "kind = 'slow_fsync', extra_ms = [1, 1E], on = 'any', every_ms = 9E, duration_ms = [1E, 4E]",
         ],
-    ],
-    ..PLAIN
-};
-
-/// The theme in which a leader hands over, and its successor fails or is asked to stop at that moment.
-const FAILED_HANDOVERS: Theme = Theme {
-    nodes: &[3, 3, 4, 5, 5],
-    spares: 1,
-    limits: Some("deferred_proposals_max = 4"),
-    groups: &[
-        &[
-            "kind = 'stop', on = 'leader', every_ms = 12E, duration_ms = [1E, 7E]",
-            "kind = 'stop', on = 'all', every_ms = 18E, duration_ms = [1E, 7E], keep_quorum = false",
-            "kind = 'replace_member', on = 'leader', every_ms = 22E, duration_ms = [14E, 20E]",
-            "kind = 'transfer_leadership', on = 'follower', every_ms = 7E, duration_ms = [1E, 4E]",
-        ],
-        &[
-            "kind = 'reset_connections', when = 'leader_transfer_started', times = 9, period_ms = [1, 3], duration_ms = 4",
-            "kind = 'partition', shape = 'one_way_out', when = 'leader_transfer_started', times = 3, duration_ms = [0.5E, 2E], keep_quorum = false",
-            "kind = 'pause', when = 'leader_transfer_started', on = 'follower', times = 4, duration_ms = [0.5E, 2E], keep_quorum = false",
-            "kind = 'stop', when = 'leader_transfer_started', on = 'follower', times = 3, duration_ms = [1E, 3E], keep_quorum = false",
-        ],
-        &["kind = 'slow_fsync', extra_ms = [1, 0.5E], on = 'follower', every_ms = 13E, duration_ms = [1E, 4E]"],
     ],
     ..PLAIN
 };

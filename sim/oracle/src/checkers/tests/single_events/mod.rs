@@ -1,4 +1,5 @@
 //! Tests of the rules about single events, with the short histories of `story.rs`.
+mod checkpoints;
 mod handovers;
 mod passed_on;
 mod pre_votes;

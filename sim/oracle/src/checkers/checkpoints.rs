@@ -1,0 +1,68 @@
+//! A member finishes each checkpoint that it begins, and tries again after one has failed.
+//!
+//! A member that makes no more checkpoints serves its clients as before, so no other checker notices. But its WAL grows
+//! until the disk is full, and each restart takes longer.
+//!
+//! How it checks: once no fault has affected a member for [`SETTLED`] election timeouts and the pause after a failed
+//! checkpoint, it must have completed the checkpoint that it had begun before that time, or a later one. A restart or a
+//! snapshot from the leader also settles the matter.
+//!
+//! What it does not see: a member that never begins a checkpoint.
+use detcd_history::{Event, Nanos, NodeNumber, Stamped, node::NodeEvent};
+
+use super::{
+    CheckerConfig,
+    shared::{
+        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+        healthy::{Healthy, SETTLED},
+        per_node::PerNode,
+    },
+};
+
+pub struct Checkpoints {
+    bound_ns: u64,
+    healthy: Healthy,
+    /// When each node has begun its oldest checkpoint that is not complete.
+    began_at: PerNode<Option<Nanos>>,
+}
+
+impl Checkpoints {
+    pub fn new(config: &CheckerConfig) -> Checkpoints {
+        let bound_ms = config.limits.checkpoint_retry_ms + SETTLED * config.election_ms + config.latency_bound_ms;
+        Checkpoints {
+            bound_ns: bound_ms * 1_000_000,
+            healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
+            began_at: PerNode::default(),
+        }
+    }
+
+    fn check(&self, node: NodeNumber, now: Nanos) -> Finding {
+        let Some((began_at, unaffected_since)) = self.began_at[node].zip(self.healthy.unaffected_since(node)) else {
+            return Ok(NOTHING);
+        };
+        if now.0 <= began_at.max(unaffected_since).0 + self.bound_ns {
+            return Ok(NOTHING);
+        }
+        let subject = format!("the checkpoint that {node} has begun at {began_at}");
+        let expected = format!("a complete checkpoint within {} ms without a fault", self.bound_ns / 1_000_000);
+        Violation::new(subject, expected, format!("there is none at {now}")).report()
+    }
+}
+
+impl Checker for Checkpoints {
+    fn observe(&mut self, event: &Stamped) -> Finding {
+        self.healthy.observe(event);
+        match event.event {
+            Event::Started { node, .. } => self.began_at[node] = None,
+            Event::Node { node, event: NodeEvent::CheckpointStarted { .. } } => {
+                self.began_at[node].get_or_insert(event.at);
+            }
+            Event::Node { node, event: NodeEvent::CheckpointDone { .. } | NodeEvent::SnapshotInstalled { .. } } => {
+                return Ok(self.began_at[node].take().map_or(NOTHING, |_| CHECKED));
+            }
+            Event::Node { node, event: NodeEvent::Applied { .. } } => return self.check(node, event.at),
+            _ => {}
+        }
+        Ok(NOTHING)
+    }
+}

@@ -1,0 +1,19 @@
+//! Tests with a member that makes no checkpoint after one has failed.
+use detcd_history::node::{Digest, Index, NodeEvent, RequestId, Revision};
+
+use super::story::{Story, TERM};
+
+#[test]
+fn a_checkpoint_that_has_failed_is_made_once_the_fault_is_over() {
+    let index = Index(2);
+    let applied =
+        NodeEvent::Applied { index, term: TERM, request: RequestId(0), revision: Revision(1), digest: Digest(0) };
+    let applies_later = |story: Story| story.after_ms(60_000).at(2, applied.clone());
+    let completes = |story: Story| story.at(2, NodeEvent::CheckpointDone { index });
+    let failed = Story::of_quiet_voters(3)
+        .at(2, NodeEvent::CheckpointStarted { index })
+        .at(2, NodeEvent::CheckpointFailed { index, reason: "the disk is full".into() });
+    applies_later(failed.clone()).breaks("checkpoints", "a complete checkpoint");
+    applies_later(completes(failed.clone())).holds("checkpoints");
+    completes(applies_later(failed.healthy([1, 3]))).holds("checkpoints");
+}
