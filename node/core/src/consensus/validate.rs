@@ -17,8 +17,9 @@ use crate::{
 /// keeps terms from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to
 /// that limit, and then no leader could be elected any more.
 const TERM_LEAD_MAX: u64 = 1 << 32;
-/// The highest index of a snapshot. No log gets that long, and the limit keeps later indexes from overflowing.
-const INDEX_MAX: u64 = 1 << 62;
+/// The highest index of a snapshot. No log gets that long, and the limit keeps calculations with indexes from
+/// overflowing.
+const INDEX_MAX: u64 = 1 << 56;
 
 impl Consensus {
     /// Whether a correct member may have sent this message.

@@ -173,8 +173,7 @@ mod tests {
 
     #[test]
     fn a_missing_quorum_is_reported_once_until_there_is_a_leader() {
-        let role =
-            |role, leader| NodeEvent::RoleChanged { role, term: Term(1), leader: MemberId::unless_zero(leader) };
+        let role = |role, leader| NodeEvent::RoleChanged { role, term: Term(1), leader: MemberId::unless_zero(leader) };
         let voters = [1, 2, 3].map(MemberId).to_vec();
         let members = NodeEvent::ConfChangeApplied { index: Index(3), voters, learners: Vec::new(), valid: true };
         let (connected, lost) =

@@ -65,19 +65,37 @@ pub async fn ask_to_promote(
     })?;
     match answer.status() {
         StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| Some(RequestError::Timeout)),
-        StatusCode::NOT_FOUND => Err(Some(RequestError::MemberNotFound)),
-        StatusCode::PRECONDITION_FAILED => {
-            // etcd uses this status in two cases: the member is not a learner, or the learner is not ready. Only the
-            // response text tells them apart.
-            let text = String::from_utf8_lossy(answer.body());
-            let ready = !text.contains(&RequestError::LearnerNotReady.to_string());
-            Err(Some(if ready { RequestError::NotLearner } else { RequestError::LearnerNotReady }))
+        status => Err(error_of(status, &String::from_utf8_lossy(answer.body()))),
+    }
+}
+
+/// Returns the error that the leader's answer stands for, or `None` if the request had no effect and may be repeated.
+fn error_of(status: StatusCode, text: &str) -> Option<RequestError> {
+    match (status, text.trim().strip_prefix("etcdserver: ")) {
+        (StatusCode::NOT_FOUND, _) => Some(RequestError::MemberNotFound),
+        // etcd uses this status in two cases: the member is not a learner, or the learner is not ready. Only the
+        // response text tells them apart.
+        (StatusCode::PRECONDITION_FAILED, _) if text.contains(&RequestError::LearnerNotReady.to_string()) => {
+            Some(RequestError::LearnerNotReady)
         }
-        _ => {
-            let text = String::from_utf8_lossy(answer.body());
-            let told = TOLD_BY_TEXT.into_iter().find(|error| text.trim() == format!("etcdserver: {error}"));
-            // etcd has more kinds of timeouts than detcd.
-            Err(told.or_else(|| text.contains("timed out").then_some(RequestError::Timeout)))
-        }
+        (StatusCode::PRECONDITION_FAILED, _) => Some(RequestError::NotLearner),
+        // etcd gives no reason for its other errors, and some of them come after it has proposed the change.
+        (StatusCode::INTERNAL_SERVER_ERROR, None) => Some(RequestError::Timeout),
+        (_, reason) => TOLD_BY_TEXT.into_iter().find(|error| reason == Some(&error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_is_repeated_only_if_it_surely_had_no_effect() {
+        let failed = |text: &str| error_of(StatusCode::INTERNAL_SERVER_ERROR, text);
+        let of_detcd = |error: RequestError| failed(&format!("etcdserver: {error}\n"));
+        assert_eq!(failed("Internal Server Error\n"), Some(RequestError::Timeout));
+        assert_eq!(of_detcd(RequestError::Stopped), Some(RequestError::Stopped));
+        assert_eq!(of_detcd(RequestError::NotLeader), None);
+        assert_eq!(error_of(StatusCode::SERVICE_UNAVAILABLE, "this member has no cluster yet"), None);
     }
 }
