@@ -134,6 +134,9 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
     let (model, request) = (&comparison.model, call.as_request());
     let is_denied = comparison.decide(&request, token).is_err();
     match &request {
+        // etcd's answer to an altered token depends on the token's random text. If the index in a simple token has
+        // grown, etcd waits until its log has reached that index.
+        _ if token.as_ref().is_some_and(|token| token.near_miss.is_some()) => false,
         Request::Auth(Auth::GrantPermission(role, _)) => {
             model.state().users.roles.get(role).is_none_or(|granted| granted.len() < PERMISSIONS_MAX)
         }
