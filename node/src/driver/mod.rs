@@ -25,7 +25,7 @@ use detcd_core::{
     event::{MessageKind, NodeEvent},
     rare::{self, Rare},
     replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Snapshot, Work},
-    state_machine::{auth::Auth, membership::Membership},
+    state_machine::auth::Auth,
     types::{Millis, PersistId, StreamId, Ticket},
 };
 use tokio::sync::oneshot;
@@ -91,13 +91,8 @@ pub struct Driver {
     streams: BTreeMap<StreamId, Arc<WatchQueue>>,
     watches_counted: Millis,
     views: Views,
-    /// The membership as of the last call of [`Peers::follow`].
-    membership: Arc<Membership>,
     /// The users and roles that were last published to the handle.
     auth: Arc<Auth>,
-    /// Whether the previous poll saw that another member was removed. This member disconnects from the removed member
-    /// one poll after it sees the removal.
-    removal_seen: bool,
     exit: Option<ExitReason>,
     /// Delays the exit of a removed member, see [`ANSWER_GRACE`].
     grace: Option<Sleep>,
@@ -139,8 +134,6 @@ impl Driver {
             streams: BTreeMap::new(),
             watches_counted: Millis(0),
             views: Views::default(),
-            membership: Arc::default(),
-            removal_seen: false,
             exit: None,
             grace: None,
             flushed: false,
@@ -174,7 +167,7 @@ impl Driver {
             rare::reached(Rare::InputsSliced);
             poll_again::after_io(cx);
         }
-        self.inbox_empty(cx);
+        self.inbox_empty();
     }
 
     fn step(&mut self, input: Input) {
@@ -377,36 +370,16 @@ impl Driver {
 
     /// Ends an iteration: tells the replica that there are no more inputs for now, so that it acts on those it has got.
     /// Then updates the peers, the metrics and the published status.
-    fn inbox_empty(&mut self, cx: &mut Context<'_>) {
+    fn inbox_empty(&mut self) {
         self.step(Input::InboxEmpty);
         self.views.drop_clone();
         let status = self.replica.status();
+        // `Peers` tells a removed member that it was removed, so the removal must be durable first.
         if status.conf_changes_are_durable {
-            self.follow_membership(cx);
+            self.peers.follow(&self.replica.state_machine().membership);
         }
         self.metrics.status(&status, self.replica.state_machine(), self.waiters.len(), self.streams.len());
         self.handle.publish(status, self.replica.state_machine());
-    }
-
-    /// Connects to new members and disconnects from removed ones. `Peers` also tells a removed member that it was
-    /// removed, so the removal must be durable first.
-    ///
-    /// Disconnecting drops the messages that still wait for the peer. The last of them commits the removal, and the
-    /// removed member needs it to answer the client that asked for the removal. So the disconnection is put off until
-    /// the next poll, which lets the task that writes to the peer run first.
-    fn follow_membership(&mut self, cx: &mut Context<'_>) {
-        let membership = &self.replica.state_machine().membership;
-        if Arc::ptr_eq(membership, &self.membership) {
-            return;
-        }
-        let removes = self.membership.members().any(|member| membership.get(member.id).is_none());
-        if removes && !std::mem::replace(&mut self.removal_seen, true) {
-            poll_again::after_io(cx);
-            return;
-        }
-        self.removal_seen = false;
-        self.membership = membership.clone();
-        self.peers.follow(&self.membership);
     }
 
     /// Drops the driver. The replica may take long to free, so another thread does that.

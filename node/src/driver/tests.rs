@@ -7,11 +7,8 @@ use detcd_core::{
     limits::CHECKPOINT_BACKLOG_MAX,
     proto::raftpb::{self, MessageType},
     replica::{Recovered, Status},
-    state_machine::{
-        StateMachine,
-        membership::{ConfChange, Member},
-    },
-    types::{ClusterId, Index, MemberId, Term, TraceId},
+    state_machine::StateMachine,
+    types::{ClusterId, Index, MemberId, Term},
 };
 use prost::Message as _;
 
@@ -26,8 +23,7 @@ use crate::{
     storage::directory_id::{Beginning, DirectoryId},
 };
 
-/// A stand-in for a replica. It persists a batch after each [`Input::Unreachable`], and applies every conf change at
-/// once.
+/// A stand-in for a replica. It persists a batch after each [`Input::Unreachable`].
 struct Stub {
     state_machine: StateMachine,
     committed: Index,
@@ -35,16 +31,10 @@ struct Stub {
 
 impl Step for Stub {
     fn step(&mut self, input: Input, out: &mut Vec<Output>) {
-        match input {
-            Input::Unreachable(_) => {
-                let hard_state = Some(HardState { term: Term(1), vote: Some(MemberId(1)), commit: Index(1) });
-                let (id, entries) = (PersistId(1), Vec::new());
-                out.push(Output::Persist(Persist { id, hard_state, entries, snapshot: None, sync: true }));
-            }
-            Input::ConfChange { change, .. } => {
-                Arc::make_mut(&mut self.state_machine.membership).apply(change).expect("a valid change");
-            }
-            _ => {}
+        if let Input::Unreachable(_) = input {
+            let hard_state = Some(HardState { term: Term(1), vote: Some(MemberId(1)), commit: Index(1) });
+            let (id, entries) = (PersistId(1), Vec::new());
+            out.push(Output::Persist(Persist { id, hard_state, entries, snapshot: None, sync: true }));
         }
     }
 
@@ -91,12 +81,6 @@ impl Node {
     fn poll(&mut self) -> Poll<ExitReason> {
         pin!(&mut self.driver).poll(&mut Context::from_waker(Waker::noop()))
     }
-
-    fn change_members(&mut self, change: ConfChange) {
-        let (reply, _) = oneshot::channel();
-        self.handle.push(DriverInput::ConfChange { change, trace: TraceId(0), reply });
-        assert!(self.poll().is_pending());
-    }
 }
 
 /// Returns whether the driver starts a due checkpoint while a WAL write is in progress. The replica has yet to apply
@@ -122,24 +106,6 @@ async fn a_checkpoint_can_begin_during_a_write_of_the_log() {
 async fn no_checkpoint_begins_while_many_recovered_entries_wait_to_be_applied() {
     assert!(begins_a_checkpoint(Index(1 + CHECKPOINT_BACKLOG_MAX)).await);
     assert!(!begins_a_checkpoint(Index(2 + CHECKPOINT_BACKLOG_MAX)).await);
-}
-
-/// If the driver disconnected the removed member at once, the message that commits the removal would be dropped with
-/// the connection.
-#[tokio::test]
-async fn a_removed_member_stays_connected_until_the_next_poll() {
-    let mut node = Node::new(Index(1)).await;
-    let members = [1, 2].map(|port| Member::added(vec![format!("http://n:{port}")], false, 0));
-    let removed = members[0].id;
-    let is_followed = |node: &Node| node.driver.membership.get(removed).is_some();
-    for member in members {
-        node.change_members(ConfChange::Add(member));
-        assert!(is_followed(&node), "a new member is connected at once");
-    }
-    node.change_members(ConfChange::Remove(removed));
-    assert!(is_followed(&node));
-    assert!(node.poll().is_pending());
-    assert!(!is_followed(&node));
 }
 
 #[tokio::test]

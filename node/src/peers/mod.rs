@@ -239,7 +239,7 @@ impl Context {
         let wanted: BTreeMap<_, _> = all.filter(|(id, _)| *id != self.member).collect();
         for (_, peer) in peers.extract_if(.., |id, _| !wanted.contains_key(id)) {
             peer.gone.store(true, Relaxed);
-            peer.outgoing.close();
+            peer.outgoing.finish();
             peer.incoming.cut();
             self.metrics.forget_peer(peer.id);
         }

@@ -176,6 +176,17 @@ async fn a_request_waits_until_the_leader_is_connected() {
     assert!(frame.is_pending());
 }
 
+#[test]
+fn the_stream_to_a_removed_member_ends_after_its_last_message() {
+    let removed = Arc::new(Peer::new(MemberId(1), Vec::new()));
+    let mut stream = Outgoing::attach(&removed);
+    let mut poll = || Pin::new(&mut stream).poll_frame(&mut TaskContext::from_waker(Waker::noop()));
+    assert!(removed.outgoing.push(&Message::keep_alive(), usize::MAX));
+    removed.outgoing.finish();
+    assert!(matches!(poll(), Poll::Ready(Some(Ok(_)))));
+    assert!(matches!(poll(), Poll::Ready(None)));
+}
+
 #[tokio::test]
 async fn a_snapshot_with_an_unknown_kind_of_checksum_is_rejected_by_name() {
     let context = context(Arc::new(testing::Nowhere)).await;

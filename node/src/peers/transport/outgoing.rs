@@ -46,6 +46,8 @@ struct Queue {
     /// is noticed.
     active: bool,
     quiet_ticks: u64,
+    /// Whether the connection ends once the queue is empty.
+    is_finished: bool,
 }
 
 impl Queue {
@@ -137,7 +139,14 @@ impl Outgoing {
         (queue.connection == 0).then_some(queue.connections)
     }
 
-    /// Ends the connection.
+    /// Ends the connection after the queued messages. The last message to a removed member commits its removal, and
+    /// the member needs it to answer a client that has asked for that removal.
+    pub fn finish(&self) {
+        self.queue.lock().is_finished = true;
+        self.waker.wake();
+    }
+
+    /// Ends the connection, and drops the queued messages.
     pub fn close(&self) {
         {
             let mut queue = self.queue.lock();
@@ -190,7 +199,7 @@ impl http_body::Body for Body {
         }
         // Only the current connection registers its waker. Otherwise a replaced connection would be woken in its place.
         outgoing.waker.register(cx.waker());
-        let Some(bytes) = queue.pop() else { return Poll::Pending };
+        let Some(bytes) = queue.pop() else { return if queue.is_finished { Poll::Ready(None) } else { Poll::Pending } };
         queue.active = true;
         self.peer.traffic.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
         Poll::Ready(Some(Ok(Frame::data(bytes))))
