@@ -122,6 +122,14 @@ impl Gate {
         Ok(view)
     }
 
+    /// Like [`Gate::linearizable_view`], but retries the read if the leader changes. This is for calls that clients do
+    /// not retry themselves.
+    pub async fn view_across_elections(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        let view = self.read_across_elections(action).await?;
+        self.decide(&view.auth, &view.leases, who, action)?;
+        Ok(view)
+    }
+
     /// Makes a serializable read: checks the caller's permissions, and returns a view of this member's own state, which
     /// may lag behind the leader's. Only what the action names may be read from the view.
     pub async fn serializable_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {

@@ -57,7 +57,7 @@ impl Api {
         // As in etcd, check permissions first, so that a client without permission to read the lock's keys does not put
         // a key that blocks the other contenders.
         if self.overview.auth().is_enabled() {
-            self.gate.linearizable_view(who, Action::Read(&keys_below(name))).await.map_err(status)?;
+            self.gate.view_across_elections(who, Action::Read(&keys_below(name))).await.map_err(status)?;
         }
         let Entry { contender, .. } = self.enter(who, name, lease, Bytes::new()).await?;
         let turn = self.wait_for_turn(who, name, &contender, interruption).await?;
