@@ -136,7 +136,9 @@ pub enum Outcome {
 
 /// Whether this is an error that a client reports for calls over a broken connection.
 pub fn is_broken_connection(error: &str) -> bool {
-    ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
+    ["connection error", "channel closed", "operation was canceled", "error reading a body from connection"]
+        .iter()
+        .any(|text| error.contains(text))
 }
 
 impl Outcome {

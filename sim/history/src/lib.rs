@@ -37,7 +37,7 @@ pub use self::{
         TimeToLive, Txn,
     },
     tables::{LeaseRow, MemberRow, MemberTable, Tables, UserTable},
-    watch::{Watch, Watched, WatchedEvent, WatcherId},
+    watch::{STREAM_ENDED, Watch, Watched, WatchedEvent, WatcherId},
 };
 
 /// Nanoseconds of simulated time since the run began.
@@ -138,6 +138,17 @@ pub enum Queue {
     Reads,
     /// The events that are waiting in one watch stream. This queue's length is measured in bytes.
     WatchBytes,
+}
+
+/// A kind of request that waits in a member until it is answered or times out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Awaited {
+    Write,
+    Read,
+    /// A lease renewal, or a request for a lease's remaining TTL.
+    Lease,
+    ConfChange,
+    Transfer,
 }
 
 /// A request of an operator. Members are named by their ids.
@@ -249,6 +260,26 @@ pub enum Event {
         queue: Queue,
         waiting: usize,
     },
+    /// A member's timer fires, which it does once in each heartbeat interval. Members count their timeouts in these
+    /// ticks. `clock_ms` is the time on the member's own clock.
+    Tick {
+        node: NodeNumber,
+        clock_ms: u64,
+    },
+    /// A request has waited in a member for this many ticks. If it still waits, no request of its kind has waited
+    /// longer in this process. If it has timed out, none has done so sooner.
+    Waited {
+        node: NodeNumber,
+        request: Awaited,
+        ticks: u64,
+        has_timed_out: bool,
+    },
+    /// From its next start on, this node listens for its peers at this URL. Without such an event, a node listens at
+    /// the first URL that it has in the member list.
+    Moved {
+        node: NodeNumber,
+        peer_url: Text,
+    },
     /// A node's process was started, as the member with this id.
     Started {
         node: NodeNumber,
@@ -339,6 +370,11 @@ pub enum Event {
         /// Whether an operator is changing the cluster, so that there may be elections.
         is_changing: bool,
     },
+    /// Reports the pairs of nodes that no fault keeps from talking to each other, whenever a fault begins or ends. Each
+    /// pair is listed once, with the lower number first.
+    Linked {
+        pairs: Arc<[[NodeNumber; 2]]>,
+    },
     /// The network has lost a TCP segment. Its retransmission arrives at `until`, and later segments of the connection
     /// wait until then.
     Delayed {
@@ -411,6 +447,10 @@ impl Event {
             Event::Accepted { .. } => "accepted",
             Event::AskedToStop { .. } => "asked_to_stop",
             Event::Tables { .. } => "tables",
+            Event::Tick { .. } => "tick",
+            Event::Waited { .. } => "waited",
+            Event::Moved { .. } => "moved",
+            Event::Linked { .. } => "linked",
             Event::WrongDirectory { .. } => "wrong_directory",
             Event::Drift { .. } => "drift",
             Event::Started { .. } => "started",
@@ -437,13 +477,13 @@ impl Event {
     }
 
     /// Whether the event is so frequent, and tells so little, that short reports leave it out: a heartbeat, the
-    /// response to one, or a member's tables.
+    /// response to one, or a measurement that only the checkers need.
     pub fn is_routine(&self) -> bool {
         match self {
             Event::Node { event: NodeEvent::Sent { kind, .. } | NodeEvent::Received { kind, .. }, .. } => {
                 kind.is_about_heartbeat()
             }
-            Event::Tables { .. } => true,
+            Event::Tables { .. } | Event::Tick { .. } | Event::Waited { .. } | Event::Linked { .. } => true,
             _ => false,
         }
     }

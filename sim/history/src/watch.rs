@@ -9,6 +9,9 @@ pub struct WatchedEvent {
     pub previous: Option<KeyValue>,
 }
 
+/// The reason that a watcher records if its member ends the stream without an error.
+pub const STREAM_ENDED: &str = "the stream ended";
+
 /// Identifies a watcher. A watcher outlives its watches: when one ends, the watcher resumes with a new watch, at any
 /// member. Several watchers share one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

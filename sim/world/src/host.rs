@@ -14,6 +14,7 @@ use detcd_node::{
     event::NodeEvent,
     runtime::host::{Clock, Computation, Host, Probe, ProcessStats, Sleep, Threads},
 };
+use parking_lot::Mutex;
 
 use super::{clock::SimClock, disk::SimDisk, executor, net::SimNet, observer::WorldObserver, seed::Seed};
 
@@ -45,6 +46,16 @@ pub struct Machine {
     pub seed: Seed,
     /// The duration of a computation that the node runs in a background thread.
     pub computation: Duration,
+    pub threads: Arc<Mutex<ThreadLoad>>,
+}
+
+/// How much faults slow down the background threads of a machine.
+#[derive(Default)]
+pub struct ThreadLoad {
+    /// The time that is added to each computation.
+    pub extra: Duration,
+    /// The number of computations that have begun.
+    pub computations: u64,
 }
 
 impl Machine {
@@ -56,7 +67,11 @@ impl Machine {
             disk: self.disk.new_process(),
             net: self.net.host_with_timeout(self.ip, config.peer_connect_timeout()),
             clock: Arc::new(ObservedClock { machine: self.clone(), is_measured: config.extensive_metrics }),
-            threads: Arc::new(SimThreads { clock: self.clock.clone(), time: self.computation }),
+            threads: Arc::new(SimThreads {
+                clock: self.clock.clone(),
+                time: self.computation,
+                load: self.threads.clone(),
+            }),
             probe: Arc::new(ObservedProbe { machine: self.clone(), is_measured: config.extensive_metrics }),
             seed: self.seed.child("process", incarnation).0,
             secret: std::array::from_fn(|at| self.seed.child("secret", incarnation).0.to_le_bytes()[at % 8]),
@@ -68,11 +83,15 @@ impl Machine {
 struct SimThreads {
     clock: SimClock,
     time: Duration,
+    load: Arc<Mutex<ThreadLoad>>,
 }
 
 impl Threads for SimThreads {
     fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>) {
-        let passing = self.clock.sleep(if kind == Computation::Preview { self.time / 8 } else { self.time });
+        let mut load = self.load.lock();
+        load.computations += 1;
+        let time = self.time + load.extra;
+        let passing = self.clock.sleep(if kind == Computation::Preview { time / 8 } else { time });
         executor::spawn(async move {
             passing.await;
             work();

@@ -82,6 +82,7 @@ impl IsolatedNet {
             observer: Arc::new(()),
             seed,
             computation: Duration::ZERO,
+            threads: Arc::default(),
         };
         let progress = Arc::default();
         IsolatedMachine { machine, starts: 0, process: Process::empty(), stop: None, progress, memory: None }

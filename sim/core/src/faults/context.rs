@@ -48,6 +48,9 @@ pub struct State {
     /// For each node, the number of active faults that affect it in any way. Partitions that only separate nodes from
     /// each other are counted in `divided` instead.
     pub affected: BTreeMap<NodeNumber, u32>,
+    /// The nodes that listen at a URL which the cluster does not know. This counts once in `affected`, but their links
+    /// work.
+    pub misplaced: BTreeSet<NodeNumber>,
     /// For each cut link between two nodes, the number of active partitions that cut it.
     pub divided: BTreeMap<(NodeNumber, NodeNumber), u32>,
     /// The number of active faults in which an operator changes the membership or the leader.

@@ -300,7 +300,7 @@ impl Context {
 
     /// Removes the member whose disk is unusable, and adds a new one on an empty disk. Returns whether that was done.
     pub async fn replace_unusable(&self, number: NodeNumber, order: Order, until: Duration) -> bool {
-        if !self.remove(self.cluster.member(number), order, until).await {
+        if !self.remove(self.cluster.member(number), None, order, until).await {
             return false;
         }
         self.state.lock().unusable.remove(&number);

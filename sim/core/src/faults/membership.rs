@@ -1,7 +1,7 @@
 //! Changes of the membership and of the leader, as an operator makes them while other faults are active.
 use std::{path::Path, time::Duration};
 
-use detcd_history::{ExitKind, NodeNumber, OperatorRequest, Text};
+use detcd_history::{Event, ExitKind, NodeNumber, OperatorRequest, Text};
 use detcd_world::addresses::{node_ip, peer_url};
 use futures::future::join_all;
 use tonic::async_trait;
@@ -18,7 +18,7 @@ use crate::fields::Span;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
-        Box::new(ReplaceMember { arrival: Arrival::Promoted, keep_data: false }),
+        Box::new(ReplaceMember { arrival: Arrival::Promoted, keep_data: false, asks_target: false }),
         Box::new(AddMember { arrival: Arrival::Promoted }),
         Box::new(AddWithoutStart { learner: false }),
         Box::new(AddWithFlagsOfNewCluster),
@@ -44,6 +44,7 @@ fn visit_arrival(fields: &mut FaultFields, arrival: &mut Arrival) {
 struct ReplaceMember {
     arrival: Arrival,
     keep_data: bool,
+    asks_target: bool,
 }
 
 #[async_trait]
@@ -62,6 +63,8 @@ impl Fault for ReplaceMember {
         let doc = "If true, the removed member is started once more on its old data before the new one is added. The \
                    removed member must refuse to run.";
         fields.flag("keep_data", doc, &mut self.keep_data);
+        let doc = "If true, the target itself is the first member that is asked for the removal.";
+        fields.flag("asks_target", doc, &mut self.asks_target);
     }
 
     fn properties(&self) -> Properties {
@@ -77,7 +80,8 @@ impl Fault for ReplaceMember {
 
     fn effect(&self) -> Option<Effect> {
         let is_learner = matches!(self.arrival, Arrival::Promoted);
-        (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
+        let is_plain = !self.keep_data && !self.asks_target && !matches!(self.arrival, Arrival::Learner);
+        is_plain.then_some(Effect::Replace { is_learner })
     }
 
     /// Removes the target's member, and adds a new one on the same machine. Returns the number of effects. The
@@ -88,7 +92,8 @@ impl Fault for ReplaceMember {
         let Context { cluster, time, .. } = context;
         cluster.allow_exit(target, REMOVED);
         let (mut effects, mut is_replaced) = (0, false);
-        if context.remove(cluster.member(target), injection.order, injection.end).await {
+        let first = self.asks_target.then_some(target);
+        if context.remove(cluster.member(target), first, injection.order, injection.end).await {
             let return_time = time.now() + injection.time_left() / 2;
             let has_exited = context.wait_for_exit(target, return_time.min(context.end_of_shutdown())).await;
             if self.keep_data && has_exited {
@@ -357,7 +362,10 @@ impl Fault for UnknownAddress {
             return 0;
         }
         injection.restart_at(&second_peer_url(target));
+        injection.context.state.lock().misplaced.insert(target);
+        injection.context.record_links();
         injection.wait_for_end().await;
+        injection.context.state.lock().misplaced.remove(&target);
         let was_running = cluster.is_running(target);
         injection.restart_at(&peer_url(target));
         u64::from(was_running)
@@ -388,6 +396,7 @@ impl Injection<'_> {
         let (cluster, target) = (&self.context.cluster, self.target());
         let was_running = cluster.kill(target, self.seed);
         cluster.set_peer_url(target, peer_url);
+        self.context.recorder.record(Event::Moved { node: target, peer_url: peer_url.into() });
         if was_running {
             cluster.restart(target);
         }

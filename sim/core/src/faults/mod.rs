@@ -4,8 +4,8 @@
 //! injection. To add a kind, write the struct and the impl in the file of its family, and add a template to the `kinds`
 //! of that file. The scenario reader, the JSON Schema, the schedule and the reports then pick it up automatically.
 //!
-//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs`,
-//!   `trials/` and `calls.rs` are the families,
+//! - `process.rs`, `threads.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`,
+//!   `repair.rs`, `trials/` and `calls.rs` are the families,
 //! - `fields.rs` reads, randomizes and lists the fields of a fault from one description,
 //! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
@@ -31,6 +31,7 @@ mod process;
 pub mod quorum;
 mod reconfigure;
 mod repair;
+mod threads;
 mod trials;
 
 use std::fmt::Debug;
@@ -49,6 +50,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         network::kinds(),
         disk::kinds(),
         clock::kinds(),
+        threads::kinds(),
         corruption::kinds(),
         mistakes::kinds(),
         membership::kinds(),

@@ -82,6 +82,25 @@ impl Context {
             (healthy(&voters, &unaffected, is_divided), unaffected, state.reconfigurations > 0)
         };
         self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
+        self.record_links();
+    }
+
+    /// Records which nodes can talk to each other now: see [`Event::Linked`].
+    pub(crate) fn record_links(&self) {
+        let state = self.state.lock();
+        let is_free = |node: &NodeNumber| {
+            let faults = state.affected.get(node).copied().unwrap_or(0);
+            let is_damaged = state.undetected.contains(node) || state.unusable.contains(node);
+            // A slow fsync may outlast the time for faults, and a member needs its disk to accept a new peer.
+            let is_disk_busy = self.disk(*node).idle_at() > self.time.now() + self.election;
+            faults == u32::from(state.misplaced.contains(node)) && !is_damaged && !is_disk_busy
+        };
+        let free: Vec<_> = self.cluster.numbers().filter(is_free).collect();
+        let pairs = free.iter().flat_map(|one| free.iter().map(|other| [*one, *other]));
+        let is_cut = |from, to| state.divided.contains_key(&(from, to));
+        let pairs = pairs.filter(|&[one, other]| one < other && !is_cut(one, other) && !is_cut(other, one)).collect();
+        drop(state);
+        self.recorder.record(Event::Linked { pairs });
     }
 
     /// Picks as many working voters as can be stopped while a quorum remains. The node `except` is never picked, and

@@ -41,12 +41,12 @@ pub enum Arrival {
 
 impl Context {
     /// Removes a member, and returns whether that succeeded in time. If an answer was lost, the removal may still be
-    /// committed, so this waits a little longer for it.
-    pub async fn remove(&self, member: u64, order: Order, until: Duration) -> bool {
+    /// committed, so this waits a little longer for it. `first` is the node to ask first, and may be the member's own.
+    pub async fn remove(&self, member: u64, mut first: Option<NodeNumber>, order: Order, until: Duration) -> bool {
         let (mut attempt, mut may_follow) = (0usize, false);
         while self.time.now() < until {
             attempt += 1;
-            let Some(node) = self.next_member(order, attempt, Some(member)) else {
+            let Some(node) = first.take().or_else(|| self.next_member(order, attempt, Some(member))) else {
                 self.wait_before_retry().await;
                 continue;
             };

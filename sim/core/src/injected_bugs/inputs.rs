@@ -136,10 +136,11 @@ impl<R: Step> Broken<R> {
                 out.push(Output::Respond { ticket, answer });
                 Some(Input::ConfChange { ticket: self.unused_ticket(), trace, change, peers })
             }
-            (Bug::StuckConfChange, Input::ConfChange { change: ConfChange::Add(_), .. })
+            (Bug::StuckConfChange, Input::ConfChange { ticket, trace, change: ConfChange::Add(member), peers })
                 if self.replica.state_machine().membership.removed().next().is_some() =>
             {
-                None
+                // The promotion of a member that does not exist is refused.
+                Some(Input::ConfChange { ticket, trace, change: ConfChange::Promote(member.id), peers })
             }
             (_, input) => Some(input),
         }

@@ -14,4 +14,5 @@ pub mod store_observer;
 pub(crate) mod tables;
 pub mod target;
 pub mod trigger;
+mod waits;
 pub mod watchdog;

@@ -3,7 +3,7 @@
 //!
 //! It also records the writes that a member makes by itself, because the model must execute them too, and the user that
 //! each entry names. Finally it records what the node has no events of its own for: its tables after each step, its
-//! decisions about leases and conf changes, and the moment at which a request leaves it.
+//! decisions about leases and conf changes, its ticks, and the moment at which a request leaves it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -25,7 +25,9 @@ use detcd_world::cluster::Wrap;
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::{held_requests::HeldRequests, queues::Queues, recorder::Recorder, tables::TableReader, watchdog};
+use super::{
+    held_requests::HeldRequests, queues::Queues, recorder::Recorder, tables::TableReader, waits::Waits, watchdog,
+};
 use crate::monitor::{from_command, store_digest};
 
 /// Records what one node writes.
@@ -151,6 +153,7 @@ struct StoreObserver {
     leases: BTreeMap<Ticket, (LeaseRequest, Nanos)>,
     queues: Queues,
     held: HeldRequests,
+    waits: Waits,
     tables: TableReader,
 }
 
@@ -170,6 +173,7 @@ pub fn wrap(
             leases: BTreeMap::new(),
             queues: Queues::default(),
             held: HeldRequests::default(),
+            waits: Waits::new(node),
             tables: TableReader::default(),
         };
         observer.record_tables();
@@ -205,6 +209,9 @@ impl Step for StoreObserver {
             self.leases.insert(request.ticket, (request, self.witness.recorder.now()));
         }
         self.queues.input(&input);
+        if self.witness.calls_are_traced {
+            self.waits.input(&input).into_iter().for_each(|event| self.witness.recorder.record(event));
+        }
         let applied = self.replica.state_machine().applied();
         watchdog::step(self.witness.node, || self.replica.step(input, out));
         for (queue, waiting) in self.queues.outputs(&out[before..]) {
@@ -232,6 +239,8 @@ impl Step for StoreObserver {
         }
         acceptance.into_iter().for_each(|event| self.witness.recorder.record(event));
         if self.witness.calls_are_traced {
+            let timeouts = out[before..].iter().filter_map(|output| self.waits.output(output));
+            timeouts.for_each(|event| self.witness.recorder.record(event));
             for request in self.held.passed_on(&out[before..]) {
                 self.witness.recorder.record_last(Event::PassedOn { node: self.witness.node, request });
             }

@@ -257,7 +257,7 @@ fn mistakes_of_a_fault() {
     let prefix = format!("{CLAIM}faults = [{{ ");
     insta::assert_snapshot!(report(&prefix, &texts, " }]"), @r#"
     on = 'leader'
-    x.toml:2: faults.kind: missing; expected one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal, hold_watch, batch_watch, break_watch, lose_answer, expire_lease, compact. The kind says what happens to the target.
+    x.toml:2: faults.kind: missing; expected one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, slow_threads, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal, hold_watch, batch_watch, break_watch, lose_answer, expire_lease, compact. The kind says what happens to the target.
 
     kind = 'powerloss', on = 'leader', tron = true
     x.toml:2: faults.kind = 'powerloss': unknown; did you mean power_loss?

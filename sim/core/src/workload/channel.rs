@@ -4,6 +4,7 @@ use std::{
     future::Future,
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -11,16 +12,19 @@ use std::{
 use detcd_history::{NO_ANSWER, NO_CONNECTION, NodeNumber, Text};
 use detcd_node::{
     config::KeepAlive,
+    proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse},
     runtime::host::{ConnectionKind, Io, Net},
 };
 use detcd_world::{
     addresses::client_url,
     executor::{self, SimTime},
 };
+use futures::channel::mpsc::UnboundedSender;
 use http::{Request, Response};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use tonic::body::Body;
+use parking_lot::Mutex;
+use tonic::{Streaming, body::Body};
 
 use super::{gateway::Route, greeting};
 
@@ -40,11 +44,18 @@ pub struct Channel {
     pub streams_ranges: bool,
     /// The auth token that each call carries.
     pub token: Option<Text>,
+    /// The connection's stream for lease renewals, while no renewal uses it.
+    pub(super) keep_alive_stream: Arc<Mutex<Option<KeepAliveStream>>>,
+}
+
+pub(super) struct KeepAliveStream {
+    pub requests: UnboundedSender<LeaseKeepAliveRequest>,
+    pub responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 impl From<http2::SendRequest<Body>> for Channel {
     fn from(sender: http2::SendRequest<Body>) -> Channel {
-        Channel { sender, uses_gateway: false, streams_ranges: false, token: None }
+        Channel { sender, uses_gateway: false, streams_ranges: false, token: None, keep_alive_stream: Arc::default() }
     }
 }
 

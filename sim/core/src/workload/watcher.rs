@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use detcd_history::{Event, Keys, NO_ANSWER, Text, Token, Watch, Watched, WatcherId};
+use detcd_history::{Event, Keys, NO_ANSWER, STREAM_ENDED, Text, Token, Watch, Watched, WatcherId};
 use detcd_node::{config::KeepAlive, proto::etcdserverpb as pb, runtime::host::Net};
 use detcd_oracle::model::Refusal;
 use detcd_world::{
@@ -32,6 +32,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const DURATIONS_MS: [u64; 4] = [500, 2_000, 10_000, 30_000];
 /// The longest time between two requests for a progress notification, in milliseconds.
 const PROGRESS_MS: u64 = 2_000;
+/// The share of watches that begin at the newest revision, and not where the last watch has ended.
+const FROM_NOW_PERCENT: u64 = 15;
 const SMALL_ID_MAX: i64 = 8;
 /// The id in a progress notification for all watches of a stream.
 const ALL_WATCHES: i64 = -1;
@@ -305,6 +307,9 @@ impl WatchClient {
             let start = draw.one_of(&[known.compacted, known.revision - 20, known.revision]);
             watch.start = edges::near(&mut draw, start).max(1);
         }
+        if draw.chance(FROM_NOW_PERCENT) {
+            watch.start = 0;
+        }
         let create = pb::WatchCreateRequest { watch_id, fragment: self.takes_fragments, ..convert::watch(&watch) };
         (watcher.next, watcher.state) = (watch.start, State::Asked);
         watcher.acts_at = self.time.now() + Duration::from_millis(draw.one_of(&DURATIONS_MS));
@@ -424,7 +429,7 @@ fn is_denied(response: &pb::WatchResponse) -> bool {
 async fn next(responses: &mut Streaming<pb::WatchResponse>) -> Result<pb::WatchResponse, String> {
     match responses.message().await {
         Ok(Some(response)) => Ok(response),
-        Ok(None) => Err("the stream ended".to_owned()),
+        Ok(None) => Err(STREAM_ENDED.to_owned()),
         Err(status) => Err(status.to_string()),
     }
 }

@@ -1,7 +1,7 @@
 //! Members answer truthfully: each answer matches the model in some state that the member had during the call.
 //!
 //! How it checks: it records each member's Raft status after each of the member's events.
-//! - A header has the id of the member and a term that it had during the call. A refusal has etcd's code and text.
+//! - A header has the id of the member and a term that it had during the call. An error has etcd's code and text.
 //! - The answer to a request that neither writes nor waits must match the model at one of the indexes that the member
 //!   had applied during the call. A refusal must match the model in the same way. If the request is linearizable, the
 //!   index must be at least the highest that any member had applied before the call.
@@ -107,6 +107,9 @@ impl Answers {
             Outcome::Failed(error) if let Some(refusal) = Refusal::of(error) => {
                 self.check_refusal(&call, refusal, error).map_err(|expected| (expected, format!("the error {error:?}")))
             }
+            Outcome::Failed(error) | Outcome::Unknown(error) if lacks_retry_code(&call.request, error) => {
+                Err(("the code Unavailable, on which clients try another member".into(), format!("{error:?}")))
+            }
             _ => return Ok(NOTHING),
         };
         let Err((expected, got)) = checked else { return Ok(CHECKED) };
@@ -201,6 +204,15 @@ impl Answers {
     fn moments<'a>(&'a self, past: &'a [Member]) -> impl Iterator<Item = (&'a State, &'a Member)> {
         past.iter().filter_map(|member| Some((&self.states.get(member.raft.applied as usize)?.1, member)))
     }
+}
+
+/// Whether this is an error of an unavailable member, without the code `Unavailable`. As in etcd, the errors of locks
+/// and elections have no code, unless their member stops.
+fn lacks_retry_code(request: &Request, error: &str) -> bool {
+    const TEXTS: [&str; 4] = ["server stopped", "request timed out", "no leader", "leader changed"];
+    let texts = if matches!(request, Request::Concurrency(_)) { &TEXTS[..1] } else { &TEXTS };
+    let Some((_, text)) = error.split_once(": etcdserver: ") else { return false };
+    !error.starts_with("Unavailable") && texts.iter().any(|known| text.starts_with(known))
 }
 
 fn with_header(answer: &Answer) -> String {

@@ -48,6 +48,8 @@ pub struct BoundedLatency {
     bound_ns: u64,
     /// The longest that a member may take to answer with an error, in simulated nanoseconds.
     timeout_ns: u64,
+    /// The same for a call of one step whose client has lost no packet. `None` if delays or queues may add to it.
+    exact_timeout_ns: Option<u64>,
     /// [`SETTLED`], in simulated nanoseconds.
     settled_ns: u64,
     has_short_queues: bool,
@@ -68,8 +70,8 @@ pub struct BoundedLatency {
     observers: BTreeSet<OpId>,
     /// Calls at healthy members that have not returned, in the order in which they began.
     calls: VecDeque<Call>,
-    /// The node and the time of each open call at an unaffected member.
-    unaffected_calls: BTreeMap<OpId, (NodeNumber, Nanos)>,
+    /// The node and the time of each open call at an unaffected member, and whether the call has only one timeout.
+    unaffected_calls: BTreeMap<OpId, (NodeNumber, Nanos, bool)>,
 }
 
 struct Connection {
@@ -104,6 +106,8 @@ impl BoundedLatency {
             bound_ns: config.latency_bound_ms * 1_000_000,
             timeout_ns: (config.limits.request_timeout_ms + 2 * config.election_ms + config.latency_bound_ms)
                 * 1_000_000,
+            exact_timeout_ns: (config.is_orderly() && config.has_full_speed())
+                .then_some((config.limits.request_timeout_ms + 3 * config.election_ms) * 1_000_000),
             settled_ns: SETTLED * config.election_ms * 1_000_000,
             has_short_queues: config.has_short_queues,
             signs_tokens: config.signs_tokens,
@@ -158,7 +162,7 @@ impl BoundedLatency {
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
                 let is_settled = unaffected_since.is_some_and(|since| since.0 + self.settled_ns <= event.at.0);
                 if is_settled && !is_disconnected && !request.waits() {
-                    self.unaffected_calls.insert(*op, (*node, event.at));
+                    self.unaffected_calls.insert(*op, (*node, event.at, has_one_timeout(request)));
                 }
                 let serves_since = self.healthy.serves_since(*node, &self.latest_config);
                 if serves_since.is_some_and(|since| since.0 + self.settled_ns <= event.at.0)
@@ -258,16 +262,20 @@ impl BoundedLatency {
         }
     }
 
-    /// Checks a call on which the client has given up. The member should have answered before that, if only with an
-    /// error.
+    /// Checks a call that has timed out, or on which the client has given up. The member should have answered in time,
+    /// if only with an error.
     fn check_hung_call(&mut self, now: Nanos, op: OpId, outcome: &Outcome) -> Result<(), Stop> {
-        let Some((node, called_at)) = self.unaffected_calls.remove(&op) else { return Ok(()) };
+        let Some((node, called_at, has_one_timeout)) = self.unaffected_calls.remove(&op) else { return Ok(()) };
         let is_unaffected = self.healthy.unaffected_since(node).is_some_and(|since| since < called_at);
-        let has_hung = outcome.trouble() == Some(NO_ANSWER) && now.0 > called_at.0 + self.timeout_ns;
+        let delayed_until = self.delays.end_for_request(op.client(), node, false, &self.healthy, &self.latest_config);
+        let exact_ns = self.exact_timeout_ns.filter(|_| has_one_timeout && delayed_until < called_at);
+        let timeout_ns = exact_ns.map_or(self.timeout_ns, |exact_ns| exact_ns.min(self.timeout_ns));
+        let is_timeout = |error: &str| error == NO_ANSWER || exact_ns.is_some() && error.contains("etcdserver: ");
+        let has_hung = outcome.trouble().is_some_and(is_timeout) && now.0 > called_at.0 + timeout_ns;
         if !has_hung || !is_unaffected || self.latest_config.removed_at(node).is_some() {
             return Ok(());
         }
-        let expected = format!("an answer or an error within {} ms", self.timeout_ns / 1_000_000);
+        let expected = format!("an answer or an error within {} ms", timeout_ns / 1_000_000);
         let got = format!("none by {now}, although no fault but partitions affects this member");
         Violation::new(format!("call {op} at {node}, called at {called_at}"), expected, got).report()
     }
@@ -312,6 +320,11 @@ impl BoundedLatency {
 fn has_entry(request: &Request, signs_tokens: bool) -> bool {
     let logs_in = matches!(request, Request::Auth(Auth::LogIn(..)));
     request.writes() || request.entrant().is_some() || logs_in && !signs_tokens
+}
+
+/// Whether one request timeout covers all steps of this request.
+fn has_one_timeout(request: &Request) -> bool {
+    !matches!(request, Request::Auth(_) | Request::Concurrency(_) | Request::Maintenance(_))
 }
 
 fn observes(request: &Request) -> bool {

@@ -5,8 +5,8 @@
 //! How it checks:
 //! - A leader transfers leadership only to another voter.
 //! - A leader appends its own removal only after it has tried to transfer leadership in that term.
-//! - A leader that is asked to stop picks a voter that answers it, if there is one. No voter that has answered as
-//!   recently has acknowledged more entries.
+//! - A leader that chooses its successor itself picks a voter that answers it, if there is one. In an undisturbed stop,
+//!   no voter that has answered as recently has acknowledged more entries.
 //!
 //! An operation is *undisturbed* if the member, the leader and a quorum have been healthy for a while, and nothing else
 //! happens to the cluster until it ends.
@@ -41,6 +41,7 @@ const EXACT_STOP_HEARTBEATS: u64 = 5;
 
 pub struct Handovers {
     election_ns: u64,
+    election_ticks: u64,
     /// The longest time that an undisturbed stop may take.
     stop_ns: u64,
     /// The same for a leader that has picked a successor which is not healthy.
@@ -66,8 +67,19 @@ struct Member {
     view: OwnView,
     /// The time of each follower's last answer to this leader.
     heard_at: BTreeMap<MemberId, Nanos>,
+    ticks: u64,
+    /// The tick after which each follower has last answered this leader in its term.
+    answered_in: BTreeMap<MemberId, u64>,
+    /// The voters that were able to take over at this leader's last tick.
+    able: Vec<MemberId>,
+    /// The members to which an operator has asked this node to hand over. The request may arrive much later.
+    named: BTreeSet<MemberId>,
+    /// The index up to which the member has dropped entries. A follower that lacks them needs a snapshot.
+    compacted: u64,
     /// The followers to which this leader has sent a snapshot. They may be unable to take over.
     got_snapshots: BTreeSet<MemberId>,
+    /// Those of them whose snapshot is still on its way.
+    receiving: BTreeSet<MemberId>,
     applied: u64,
     /// The term and the request id of the last applied entry.
     last_entry: (u64, u64),
@@ -104,6 +116,25 @@ enum Handover {
     Hindered,
 }
 
+impl Member {
+    fn tick(&mut self) {
+        let has_answered = |voter: &MemberId| self.answered_in.get(voter) == Some(&self.ticks);
+        self.able = self.view.voters.iter().copied().filter(has_answered).collect();
+        self.ticks += 1;
+    }
+
+    /// Returns a voter that this leader should have preferred to `target`, because that one has long been silent.
+    fn better_than(&self, target: MemberId, election_ticks: u64) -> Option<MemberId> {
+        let is_silent = self.answered_in.get(&target).is_none_or(|tick| tick + election_ticks < self.ticks);
+        let gets_appends = |voter: &MemberId| {
+            let has_entries =
+                self.view.acknowledged(*voter) >= self.compacted.max(1) && !self.receiving.contains(voter);
+            self.view.voters.contains(voter) && has_entries
+        };
+        self.able.iter().copied().find(gets_appends).filter(|_| is_silent && !self.named.contains(&target))
+    }
+}
+
 impl Checker for Handovers {
     fn observe(&mut self, event: &Stamped) -> Finding {
         let now = event.at;
@@ -123,6 +154,7 @@ impl Handovers {
         let stop_ms = if config.is_exact { EXACT_STOP_HEARTBEATS * config.heartbeat_ms } else { longest_ms };
         Handovers {
             election_ns: config.election_ms * 1_000_000,
+            election_ticks: config.election_ms / config.heartbeat_ms,
             stop_ns: stop_ms * 1_000_000,
             stop_ns_max: longest_ms * 1_000_000,
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
@@ -149,8 +181,10 @@ impl Handovers {
                 self.before_fault = (now, settled);
                 self.operation = None;
             }
+            Event::Tick { node, .. } => self.members[*node].tick(),
             Event::AskedToStop { node } => self.asked_to_stop(now, *node),
             Event::OperatorCall { change, node, what: OperatorRequest::MoveLeader { to } } => {
+                self.members[*node].named.insert(MemberId(*to));
                 self.begin(now, *node, OperationKind::Move(*change));
                 if !self.is_settled(MemberId(*to)) {
                     self.operation = None;
@@ -236,11 +270,22 @@ impl Handovers {
         member.view.observe(event);
         match *event {
             NodeEvent::Received {
-                from, kind: MessageKind::AppendResponse | MessageKind::HeartbeatResponse, ..
+                from,
+                kind: MessageKind::AppendResponse | MessageKind::HeartbeatResponse,
+                term,
+                ..
             } => {
                 member.heard_at.insert(from, now);
+                member.answered_in.extend((member.view.leads_in == Some(term.0)).then_some((from, member.ticks)));
             }
-            NodeEvent::SnapshotSent { to, .. } => drop(member.got_snapshots.insert(to)),
+            NodeEvent::SnapshotSent { to, .. } => {
+                member.got_snapshots.insert(to);
+                member.receiving.insert(to);
+            }
+            NodeEvent::SnapshotReported { to, .. } => drop(member.receiving.remove(&to)),
+            NodeEvent::LogCompacted { before } | NodeEvent::LogRestarted { index: before, .. } => {
+                member.compacted = before.0
+            }
             NodeEvent::Committed { index } => self.committed = self.committed.max(index.0),
             NodeEvent::Applied { index, term, request, .. } => {
                 member.applied = index.0;
@@ -249,10 +294,14 @@ impl Handovers {
             NodeEvent::Recovered { applied: index, .. } | NodeEvent::SnapshotInstalled { index, .. } => {
                 member.applied = index.0;
                 member.checkpoint = index.0;
+                member.compacted = member.compacted.max(index.0);
             }
             NodeEvent::CheckpointDone { index } => member.checkpoint = member.checkpoint.max(index.0),
             NodeEvent::RoleChanged { role, term, leader } => {
                 member.heard_at.clear();
+                member.answered_in.clear();
+                member.able.clear();
+                member.receiving.clear();
                 member.got_snapshots.clear();
                 if role == Role::Leader {
                     self.kept_terms.insert(term.0, own);
@@ -279,6 +328,10 @@ impl Handovers {
         };
         if to == own || !view.voters.contains(&to) {
             return violation("another voter as the target".into(), "it is none".into());
+        }
+        if let Some(other) = self.members[node].better_than(to, self.election_ticks) {
+            let got = "the target has been silent for an election timeout".into();
+            return violation(format!("a voter that answers, such as {other}"), got);
         }
         let is_healthy = self.is_settled(to);
         let Some(handover) = self.handover(node) else { return Ok(CHECKED) };

@@ -7,7 +7,7 @@
 //!
 //! Times are measured on the members' clocks, including their drift. Once a leader has been healthy for [`SETTLED`]
 //! election timeouts past a lease's expiry, it must revoke the lease within the latency bound for calls. No lease
-//! expires during a CORRUPT alarm.
+//! expires during a CORRUPT alarm, and a pause of the leader's process does not count toward the TTL.
 use std::collections::BTreeMap;
 
 use detcd_history::{
@@ -59,6 +59,12 @@ pub struct Leases {
     revocations: BTreeMap<u64, (i64, bool)>,
     /// The lease id of each revoke call that a client has sent and no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
+    /// Each node's last tick, and the time on its clock.
+    ticked_at: PerNode<Option<(Nanos, u64)>>,
+    /// The start and the length in milliseconds of each pause between two ticks of each node.
+    pauses: PerNode<Vec<(Nanos, u64)>>,
+    /// The violation to report if the request with this id revokes its lease.
+    early_revocations: BTreeMap<u64, Violation>,
     /// The last time at which the CORRUPT alarm was seen.
     alarmed_at: Nanos,
     /// The time at which the checker last looked for overdue leases.
@@ -114,6 +120,9 @@ impl Leases {
             leases: BTreeMap::new(),
             revocations: BTreeMap::new(),
             revoke_calls: BTreeMap::new(),
+            ticked_at: PerNode::default(),
+            pauses: PerNode::default(),
+            early_revocations: BTreeMap::new(),
             alarmed_at: Nanos(0),
             checked_at: Nanos(0),
             last: Nanos(0),
@@ -207,6 +216,20 @@ impl Leases {
         Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease).between(vec![now.event]).report()
     }
 
+    /// Returns a violation if this leader has counted a pause of its own process toward the lease's TTL. Clients could
+    /// not renew the lease in that time.
+    fn counted_pause(&self, node: NodeNumber, lease: i64, now: Nanos) -> Option<Violation> {
+        let state = self.leases.get(&lease).filter(|state| state.ended.is_none())?;
+        let renewed = state.renewed.filter(|renewed| renewed.at > self.elected_at[node])?;
+        let paused_ms: u64 = self.pauses[node].iter().filter(|(at, _)| *at >= renewed.at).map(|(_, ms)| ms).sum();
+        let lived_ms = (self.clocks.own(node, renewed.at, now) + RESOLUTION_NS) / MS;
+        (paused_ms > 0 && lived_ms < state.ttl_ms + paused_ms).then(|| {
+            let expected = format!("it to live for {} ms beside its leader's pause of {paused_ms} ms", state.ttl_ms);
+            let got = format!("it expired {lived_ms} ms after the call of {}", renewed.at);
+            Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease)
+        })
+    }
+
     /// Checks a leader's answer about a lease. A leader must know the lease from when it applies the grant until it
     /// applies the revocation. A request that arrived before the grant may or may not find the lease.
     fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseAnswer, asked_at: Nanos, now: Stamp) -> Finding {
@@ -233,6 +256,7 @@ impl Leases {
         let Some(state) = self.leases.get_mut(&lease) else { return Ok(NOTHING) };
         if state.ended.is_none() {
             state.ended = Some((now, expired));
+            self.early_revocations.remove(&request).map_or(Ok(()), Violation::report)?;
         }
         state.check_not_too_early(lease, &self.clocks)
     }
@@ -291,6 +315,7 @@ impl Checker for Leases {
             }
             Event::Node { node, event: NodeEvent::LeaseExpired { lease, request } } => {
                 self.revocations.insert(request.0, (lease.0, true));
+                self.early_revocations.extend(self.counted_pause(*node, lease.0, now.at).map(|it| (request.0, it)));
                 return self.check_grace(*node, lease.0, now);
             }
             Event::Node {
@@ -324,6 +349,15 @@ impl Leases {
         self.healthy.observe(stamped);
         self.latest_config.observe(stamped);
         self.delays.observe(stamped);
+        match stamped.event {
+            Event::Started { node, .. } => self.ticked_at[node] = None,
+            Event::Tick { node, clock_ms } => {
+                let last = self.ticked_at[node].replace((stamped.at, clock_ms));
+                let gap = last.map(|(at, last_ms)| (at, clock_ms.saturating_sub(last_ms)));
+                self.pauses[node].extend(gap.filter(|(_, ms)| *ms > self.election_ms / 2));
+            }
+            _ => {}
+        }
         if self.replay.model.state().has_alarm(AlarmKind::Corrupt) {
             self.alarmed_at = stamped.at;
         }

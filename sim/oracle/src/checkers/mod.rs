@@ -10,8 +10,9 @@
 //!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`, `queues`.
 //! - The answers to other clients, if the members are real processes: `revisions`.
 //! - The experiments that faults run beside the cluster: `trials`, `copies`.
-//! - Timing: `bounded_latency`, `quiet_cluster`, `handovers`, `checkpoints`, `availability`, `recovery`,
-//!   `failed_calls`. In a scenario that breaks the cluster on purpose, `expected_outage` runs.
+//! - Timing: `bounded_latency`, `quiet_cluster`, `handovers`, `planned_changes`, `timers`, `connections`,
+//!   `checkpoints`, `availability`, `recovery`, `failed_calls`. In a scenario that breaks the cluster on purpose,
+//!   `expected_outage` runs.
 //!
 //! The tests show that each checker can fail: they change one event of a correct history and expect a violation.
 //!
@@ -21,6 +22,7 @@ mod answers;
 mod availability;
 mod bounded_latency;
 mod checkpoints;
+mod connections;
 mod contests;
 mod copies;
 mod durability;
@@ -33,6 +35,7 @@ mod leases;
 mod log_matching;
 mod membership;
 mod own_writes;
+mod planned_changes;
 mod preconditions;
 mod queues;
 mod quiet_cluster;
@@ -46,6 +49,7 @@ mod state_machine_safety;
 mod strict_serializability;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod trials;
 mod watch;
 mod watch_progress;
@@ -155,6 +159,20 @@ impl CheckerConfig {
         (self.is_exact || is_fast && has_patience) && self.has_services && !self.has_earlier_release
     }
 
+    /// Whether the scenario has lowered no limit in a way that makes calls queue for each other.
+    fn has_full_speed(&self) -> bool {
+        let bytes = |it: &Limits| [it.append_bytes_max, it.uncommitted_bytes_max, it.pending_writes_bytes_max];
+        let work = |it: &Limits| [it.step_work_max, it.parallel_write_work_max, it.inline_range_keys_max];
+        let counts = |it: &Limits| [it.appends_in_flight_max, it.deferred_proposals_max, it.pending_read_index_max];
+        let all = |it: &Limits| (bytes(it), work(it), counts(it));
+        all(&self.limits) == all(&Limits::DEFAULT) && !self.has_short_queues
+    }
+
+    /// The time after a fault in which members replace their silent connections to each other.
+    fn reconnection_ms(&self) -> u64 {
+        self.peer_silence_ms() + self.limits.peer_redial_ms + 2 * self.election_ms
+    }
+
     fn model(&self) -> Model {
         Model::new(self.heartbeat_ms, self.election_ms)
     }
@@ -170,7 +188,7 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 /// Reports show violations in the order of this list. The list begins with the most convincing evidence: a value that a
 /// client read and that no correct store returns. Contradictions in the log, which only an expert can judge, come
 /// later.
-pub const CHECKERS: [(&str, Make); 29] = [
+pub const CHECKERS: [(&str, Make); 32] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
     ("serializable_reads", |config| make(serializable_reads::SerializableReads::new(config.has_services))),
@@ -195,6 +213,12 @@ pub const CHECKERS: [(&str, Make); 29] = [
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
     ("quiet_cluster", |config| make(quiet_cluster::QuietCluster::new(config)).filter(|_| config.is_orderly())),
     ("handovers", |config| make(handovers::Handovers::new(config)).filter(|_| config.is_orderly())),
+    ("planned_changes", |config| {
+        let applies = config.is_orderly() && config.has_full_speed() && config.pre_vote;
+        make(planned_changes::PlannedChanges::new(config)).filter(|_| applies)
+    }),
+    ("timers", |config| make(timers::Timers::new(config)).filter(|_| !config.has_earlier_release)),
+    ("connections", |config| make(connections::Connections::new(config)).filter(|_| config.is_orderly())),
     ("checkpoints", |config| make(checkpoints::Checkpoints::new(config))),
     ("availability", |config| match config.expected_outcome {
         ExpectedOutcome::Converges => make(availability::Availability::new(config)),
@@ -214,8 +238,19 @@ pub const CHECKERS: [(&str, Make); 29] = [
 /// The checkers that are left out of the results if they had nothing to check. These checkers look only at events that
 /// certain faults record, at messages that a member need not send, or at times without faults. A scenario that needs
 /// those events must require them itself.
-const OPTIONAL: [&str; 8] =
-    ["watch_progress", "queues", "trials", "copies", "preconditions", "quiet_cluster", "handovers", "checkpoints"];
+const OPTIONAL: [&str; 11] = [
+    "watch_progress",
+    "queues",
+    "trials",
+    "copies",
+    "preconditions",
+    "quiet_cluster",
+    "handovers",
+    "planned_changes",
+    "timers",
+    "connections",
+    "checkpoints",
+];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))

@@ -13,7 +13,8 @@
 //! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a
 //!   majority, if pre-votes are enabled. The target of a leader transfer needs no pre-votes, and gets votes even from
 //!   members that hear from the leader. A member may repeat its vote, and ignores a leader that it knows to be removed.
-//! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
+//! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term,
+//!   and confirms no read before it has done so.
 //! - A leader appends a conf change only after the previous one is committed. No disk ever holds two conf changes
 //!   beyond the commit index that is stored on it.
 //! - A member tells a peer or a caller that a conf change is committed only after it has stored that commit index
@@ -220,6 +221,7 @@ impl RaftRules {
                 self.received(node, *kind, from.0, term.0, *rejects, at)
             }
             NodeEvent::Committed { index } => return self.committed(node, index.0),
+            NodeEvent::ReadConfirmed { index, term } => return self.check_read_index(node, index.0, term.0),
             NodeEvent::Sent { kind, term, to, rejects, .. } => {
                 let votes = kind.answers_vote() && !rejects;
                 let counts = if votes { self.voted(node, to.0, *kind, term.0)? } else { NOTHING };
@@ -360,10 +362,27 @@ impl RaftRules {
             let (expected, got) = (format!("entry {index} on its own disk"), format!("entries up to {}", durable.last));
             return broken_at(index.0, node, does(), expected, got);
         }
+        if kind == MessageKind::ReadIndexResponse {
+            return self.check_read_index(node, index.0, term);
+        }
         if [MessageKind::Append, MessageKind::Heartbeat].contains(&kind) {
             return self.told(node, does(), commit.0);
         }
         Ok(CHECKED)
+    }
+
+    /// Checks an index that a leader names for linearizable reads. Before a leader has committed an entry of its own
+    /// term, it may not know of all that its predecessors have committed.
+    fn check_read_index(&self, node: NodeNumber, index: u64, term: u64) -> Finding {
+        let member = &self.members[node];
+        let of_entry = index.checked_sub(1).and_then(|at| member.terms.get(at as usize));
+        match of_entry.filter(|_| member.leads_in == Some(term)) {
+            Some(of_entry) if *of_entry != term => {
+                let expected = format!("an entry of its own term {term}");
+                broken_at(index, node, format!("confirms reads at entry {index}"), expected, "an older one".into())
+            }
+            _ => Ok(CHECKED),
+        }
     }
 
     /// Checks a message or an answer in which this member reveals that the entries up to `commit` are committed.

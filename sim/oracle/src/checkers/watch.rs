@@ -6,6 +6,7 @@
 //! disconnected. The checker also verifies the following:
 //! - A change is delivered only after some member has applied it.
 //! - The revision in the header is at least that of the delivered changes, and does not decrease within a watch.
+//! - A member never ends a stream without an error.
 //! - A progress notification comes after all changes up to its revision.
 //! - In a calm period, a watch must be created within a time limit, and must deliver each change within a time limit
 //!   after its member has applied the change. It may end only when its watcher cancels it. A period is calm after some
@@ -17,7 +18,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
-    Event, NO_ANSWER, Nanos, NodeNumber, Phase, Stamped, Watched, WatchedEvent, WatcherId, node::NodeEvent,
+    Event, NO_ANSWER, Nanos, NodeNumber, Phase, STREAM_ENDED, Stamped, Watched, WatchedEvent, WatcherId,
+    node::NodeEvent,
 };
 
 use super::CheckerConfig;
@@ -186,6 +188,10 @@ impl Watch {
                     );
                     let got = format!("it ends, as revisions before {compacted} are compacted");
                     return Violation::new(watch.describe(watcher), expected, got).report();
+                }
+                if reason == STREAM_ENDED {
+                    let expected = "an error at the end of its stream, so that the client watches elsewhere";
+                    return Violation::new(watch.describe(watcher), expected, "there is none").report();
                 }
                 let is_calm = self.active_faults == 0 && watch.stream_since.0 >= self.disturbed_at.0 + self.delivery_ns;
                 if !wanted && is_calm && !self.may_end(now, watcher, &watch, reason) {

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use detcd_history::{
-    CHANGE_TRACE, Change, ChangeKind, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperationPhase,
-    OperatorRequest, Outcome, Phase, ProgramEvent, Queue, Text, Watched, WatcherId,
+    Awaited, CHANGE_TRACE, Change, ChangeKind, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId,
+    OperationPhase, OperatorError, OperatorRequest, Outcome, Phase, ProgramEvent, Queue, Text, Watched, WatcherId,
     node::{MemberId, Members, NodeEvent, Role, TraceId},
 };
 
@@ -69,6 +69,10 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::PassedOn { node, request } => (Subject::Node(*node), format!("passes request {request:x} on")),
         Event::AskedToStop { node } => (Subject::Node(*node), "is asked to stop".into()),
         Event::Tables { node, index, .. } => (Subject::Node(*node), format!("shows its tables after entry {index}")),
+        Event::Tick { node, .. } => (Subject::Node(*node), "ticks".into()),
+        Event::Waited { node, request, ticks, has_timed_out } => waited(*node, *request, *ticks, *has_timed_out),
+        Event::Moved { node, peer_url } => (Subject::Node(*node), format!("moves to {peer_url}")),
+        Event::Linked { pairs } => (Subject::Network, format!("{} pairs of machines can talk", pairs.len())),
         Event::Queued { node, queue, waiting } => {
             (Subject::Node(*node), format!("has over {waiting} {}", self::queue(*queue)))
         }
@@ -90,11 +94,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::OperatorCall { change, node, what } => {
             (Subject::Operator, format!("change {change} asks {node} to {}", operator_request(what)))
         }
-        Event::OperatorReturn { change, outcome: Ok(_) } => (Subject::Operator, format!("change {change} is done")),
-        Event::OperatorReturn { change, outcome: Err(error) } => {
-            let may_follow = if error.definite { "" } else { " (it may still be done)" };
-            (Subject::Operator, format!("change {change} failed: {}{may_follow}", error.why))
-        }
+        Event::OperatorReturn { change, outcome } => operator_return(*change, outcome.as_ref().err()),
         Event::Fault { fault, on, .. } => (Subject::Faults, format!("{fault} {}", if *on { "begins" } else { "ends" })),
         Event::Healthy { nodes, .. } if nodes.is_empty() => (Subject::Run, "faults affect every quorum".into()),
         Event::Healthy { nodes, .. } => (Subject::Run, format!("no fault affects this quorum: {}", list(nodes))),
@@ -126,6 +126,27 @@ fn changed(node: NodeNumber, Change { revision, key, kind, difference, writer, .
     match writer {
         Some((machine, _)) => (Subject::Program(machine.clone()), text),
         None => (Subject::Node(node), format!("applies a write that {text}")),
+    }
+}
+
+fn operator_return(change: u64, error: Option<&OperatorError>) -> (Subject, String) {
+    let Some(error) = error else { return (Subject::Operator, format!("change {change} is done")) };
+    let may_follow = if error.definite { "" } else { " (it may still be done)" };
+    (Subject::Operator, format!("change {change} failed: {}{may_follow}", error.why))
+}
+
+fn waited(node: NodeNumber, request: Awaited, ticks: u64, has_timed_out: bool) -> (Subject, String) {
+    let verb = if has_timed_out { "gives up on" } else { "still has" };
+    (Subject::Node(node), format!("{verb} {} after {ticks} ticks", awaited(request)))
+}
+
+pub fn awaited(request: Awaited) -> &'static str {
+    match request {
+        Awaited::Write => "a write",
+        Awaited::Read => "a linearizable read",
+        Awaited::Lease => "a request about a lease",
+        Awaited::ConfChange => "a membership change",
+        Awaited::Transfer => "a leader transfer",
     }
 }
 

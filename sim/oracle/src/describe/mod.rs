@@ -8,6 +8,7 @@ pub mod names;
 pub use self::{
     calls::{answer, body, difference, identity, key, keys, request, result, token, value, watched},
     events::{
-        Subject, entries, event, id_of_fault, nodes_of_fault, operator_request, queue, targets_of_fault, trace, vote,
+        Subject, awaited, entries, event, id_of_fault, nodes_of_fault, operator_request, queue, targets_of_fault,
+        trace, vote,
     },
 };

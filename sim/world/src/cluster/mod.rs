@@ -169,6 +169,7 @@ impl Cluster {
                 observer: observer.clone(),
                 seed,
                 computation: options.computation,
+                threads: Arc::default(),
             };
             Node::build(machine, config(number, options, &initial_cluster), options, wrap.clone())
         });

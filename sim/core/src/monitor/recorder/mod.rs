@@ -270,6 +270,10 @@ impl Record {
             | Event::PassedOn { .. }
             | Event::AskedToStop { .. }
             | Event::Tables { .. }
+            | Event::Tick { .. }
+            | Event::Waited { .. }
+            | Event::Moved { .. }
+            | Event::Linked { .. }
             | Event::Changed { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),

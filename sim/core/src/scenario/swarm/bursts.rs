@@ -35,10 +35,11 @@ pub fn orderly(seed: u64) -> String {
         frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5], is_slow),
         format!(
             "workload = {{ {clients}, awaits_greeting = true, ops_per_second = {}, load_ms = {load_ms}, rest_ms = {}, \
-             late_rate_percent = 10, timeout_ms = {}, mix = {{ rare = 5 }} }}",
+             late_rate_percent = 10, timeout_ms = {}, mix = {{ rare = 5, contest = {} }} }}",
             draw.between(400, 900),
             cycle_ms - load_ms,
-            12 * ms
+            12 * ms,
+            draw.one_of(&[0, 10]),
         ),
         fault_list(&[format!("kind = 'stop', on = '{on}', at_ms = {starts:?}, duration_ms = {}", 5 * ms)]),
         "bounds.failed_calls = 0\nexpect = { acknowledged_min = 100, under_fault_min = 1 }\n".into(),

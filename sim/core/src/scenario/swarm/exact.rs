@@ -8,7 +8,7 @@ use detcd_world::seed::Seed;
 use super::{Election, fault_list, scaled, settings::member_options};
 
 /// The incidents, each with the fewest members that it needs.
-const INCIDENTS: [(u64, &[&str]); 10] = [
+const INCIDENTS: [(u64, &[&str]); 12] = [
     (1, &["kind = 'stop', on = 'any', at_ms = [25E], duration_ms = 4E, keep_quorum = false"]),
     (2, &["kind = 'stop', on = 'leader', at_ms = [25E], duration_ms = 4E, keep_quorum = false"]),
     (1, &["kind = 'kill', on = 'any', at_ms = [25E], duration_ms = [0.1E, 4E], keep_quorum = false"]),
@@ -17,6 +17,8 @@ const INCIDENTS: [(u64, &[&str]); 10] = [
     (3, &["kind = 'stop', on = 'follower', at_ms = [25E], duration_ms = 25E"]),
     (3, &["kind = 'partition', on = 'any', at_ms = [25E], duration_ms = [1E, 7E]"]),
     (3, &["kind = 'replace_member', on = 'leader', at_ms = [20E], duration_ms = 20E"]),
+    (3, &["kind = 'replace_member', asks_target = true, on = 'any', at_ms = [20E], duration_ms = 20E"]),
+    (3, &["kind = 'stop', on = 'leader', at_ms = [15E, 35E], duration_ms = 4E"]),
     // A leader must not hand over to a member that has died, however recently.
     (
         3,
@@ -56,13 +58,14 @@ pub fn draw(seed: u64) -> String {
         format!(
             "workload = {{ clients = {}, calls_at_once = {}, ops_per_second = {}, timeout_ms = 12E, \
              keep_alive_ms = 10E, edges = {}, gateway_percent = {}, range_stream_percent = 10, \
-             mix = {{ txn = 20, lease = {}, compact = 1, maintenance = 4, rare = 4 }} }}",
+             mix = {{ txn = 20, lease = {}, contest = {}, compact = 1, maintenance = 4, rare = 4 }} }}",
             draw.between(5, 8),
             draw.one_of(&[1, 1, 4]),
             12_000 / election.0 + 1,
             draw.chance(50),
             draw.one_of(&[0, 0, 20]),
             draw.one_of(&[0, 10, 40]),
+            draw.one_of(&[0, 40]),
         ),
         fault_list(&faults),
         format!("bounds = {{ exact = true, latency_ms = {} }}", 30 * latency_ms),

@@ -10,7 +10,7 @@ use super::{
     Election, fault_list,
     load::{Load, Users},
     scaled,
-    settings::{limits, member_options, retransmissions},
+    settings::{limits, member_options, retransmissions, upkeep},
 };
 
 /// Timeouts that are so short that a fault outlasts them, and that clients and operators wait longer than members. A
@@ -18,21 +18,22 @@ use super::{
 const SHORT_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, peer_connect_timeout_ms = 1E, \
     peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 2E, directory_conflict_ms = 1E, \
     request_timeout_ms = 1E, conf_change_timeout_ms = 3.4E, removed_member_linger_ms = 10E, join_timeout_ms = 30E, \
-    snapshot_stall_timeout_ms = 2E, snapshot_answer_timeout_ms = 3E, checkpoint_retry_ms = 2E";
+    snapshot_stall_timeout_ms = 2E, checkpoint_retry_ms = 2E";
 
 const INCIDENTS_PER_RUN: usize = 7;
 /// The election timeouts between two incidents.
-const CALM: u64 = 7;
+const CALM: u64 = 8;
 
-/// The length of an incident in election timeouts, the fault that begins it, and the faults of which one strikes during
-/// it. An empty text stands for no fault.
+/// An incident: its length in election timeouts, the fault that begins it, and the faults of which one strikes during
+/// it. Such a second fault waits for an event, or begins with the time by which it follows the first, as in `+6E`. An
+/// empty text stands for no fault, and a semicolon separates two faults that come together.
 type Incident = (u64, &'static str, &'static [&'static str]);
 
 const ALONE: &[&str] = &[""];
 
 /// Delays that end just after a timeout. The member has given up by then, and the work still succeeds. A leader gives
 /// up on its disk after `1E` and `2E`, a connection attempt ends after `2E`, and a silent connection after `5E`.
-const DELAYS: [Incident; 11] = [
+const DELAYS: [Incident; 13] = [
     (4, "kind = 'slow_fsync', stalled = true, on = 'all', duration_ms = [3E, 4E]", ALONE),
     (3, "kind = 'slow_fsync', stalled = true, on = 'leader', duration_ms = [1E, 2.6E]", ALONE),
     (4, "kind = 'slow_fsync', extra_ms = [2.8E, 3.4E], on = 'all', duration_ms = [0.2E, 1E]", ALONE),
@@ -43,16 +44,23 @@ const DELAYS: [Incident; 11] = [
     (5, "kind = 'latency', extra_ms = [1E, 1.7E], on = 'any', duration_ms = [3E, 5E]", ALONE),
     (5, "kind = 'latency', extra_ms = [0.2E, 0.6E], on = 'all', duration_ms = [3E, 5E]", ALONE),
     (2, "kind = 'reset_connections', period_ms = [1, 9], on = 'follower', duration_ms = [0.5E, 2E]", ALONE),
+    (1, "kind = 'pause', on = 'leader', duration_ms = [0.6E, 1E]", ALONE),
+    (8, "kind = 'flapping', down_ms = [1.5E, 3.2E], up_ms = [0.1E, 0.8E], on = 'any', duration_ms = 8E", ALONE),
     (7, "kind = 'half_open', period_ms = [1, 3], on = 'follower', duration_ms = [5.2E, 7E]", ALONE),
 ];
 
-/// What strikes the snapshot that a follower needs after a restart. Its transfer may stall for `2E`, and its answer may
-/// take `3E`.
+/// What strikes the snapshot that a follower needs after an absence. Its transfer may stall for `2E`, and in some runs
+/// its answer may take only `3E`.
 const AGAINST_SNAPSHOTS: &[&str] = &[
     "kind = 'partition', when = 'snapshot_sent', on = 'follower', duration_ms = [2E, 3.4E]",
     "kind = 'pause', when = 'snapshot_received', duration_ms = [2E, 3.6E]",
     "kind = 'slow_fsync', stalled = true, when = 'peer_connected', duration_ms = [3E, 4E]",
     "kind = 'reset_connections', when = 'snapshot_sent', times = 2, period_ms = [1, 3], duration_ms = 4",
+    "kind = 'half_open', when = 'snapshot_sent', times = 2, period_ms = [1, 3], duration_ms = 4",
+    "kind = 'half_open', when = 'snapshot_received', times = 2, period_ms = 1, duration_ms = 2",
+    "kind = 'power_loss', when = 'snapshot_sent', duration_ms = [0.5E, 3E]",
+    "kind = 'stop', when = 'snapshot_received', duration_ms = [1E, 3E]",
+    "kind = 'slow_fsync', extra_ms = [0.1E, 0.6E], when = 'recovered', duration_ms = [2E, 4E]",
     "kind = 'snapshot_corruption', when = 'snapshot_sent', on = 'all', duration_ms = [0.2E, 1E]",
     "kind = 'disk_full', files = 'snapshots', when = 'recovered', duration_ms = [1E, 2E]",
     "kind = 'power_loss', when = 'before fsync 2 after log_restarted', duration_ms = [10, 1E]",
@@ -61,6 +69,7 @@ const AGAINST_SNAPSHOTS: &[&str] = &[
 /// What strikes a change of the leader.
 const AGAINST_HANDOVERS: &[&str] = &[
     "",
+    "",
     "kind = 'reset_connections', when = 'leader_transfer_started', times = 2, period_ms = 10, duration_ms = 1",
     "kind = 'partition', shape = 'one_way_out', when = 'leader_transfer_started', duration_ms = [0.5E, 2E]",
     "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = [0.5E, 2E]",
@@ -68,6 +77,9 @@ const AGAINST_HANDOVERS: &[&str] = &[
 ];
 /// What makes a conf change outlast its timeout, or lose its answer.
 const AGAINST_CHANGES: &[&str] = &[
+    "",
+    "",
+    "kind = 'stop', when = 'conf_change_appended', on = 'leader', duration_ms = [1E, 7E]",
     "kind = 'reset_connections', when = 'conf_change_appended', on = 'leader', times = 3, period_ms = 10, duration_ms = 1",
     "kind = 'reset_connections', when = 'conf_change_appended', on = 'leader', times = 3, period_ms = 10, duration_ms = 1",
     "kind = 'slow_fsync', stalled = true, when = 'conf_change_appended', duration_ms = [3E, 4E]",
@@ -75,9 +87,19 @@ const AGAINST_CHANGES: &[&str] = &[
     "kind = 'pause', when = 'conf_change_applied', on = 'leader', duration_ms = [3E, 4E]",
 ];
 
+/// What keeps a leader from handing over before its removal, or from telling the others that the removal is committed.
+const AGAINST_OWN_REMOVALS: &[&str] = &[
+    "",
+    "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = 1.2E; \
+     kind = 'partition', when = 'conf_change_applied', on = 'leader', duration_ms = [2E, 4E]",
+    "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = 1.2E; \
+     kind = 'power_loss', when = 'conf_change_applied', on = 'leader', duration_ms = [10, 2E]",
+    "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = 1.2E",
+];
+
 /// Procedures of several steps, one of which fails.
-const PROCEDURES: [Incident; 14] = [
-    (8, "kind = 'kill', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
+const PROCEDURES: [Incident; 20] = [
+    (8, "kind = 'reset_connections', period_ms = 2, on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
     (8, "kind = 'kill', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
     (8, "kind = 'power_loss', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
     (8, "kind = 'stop', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
@@ -87,10 +109,44 @@ const PROCEDURES: [Incident; 14] = [
     (7, "kind = 'stop', on = 'all', duration_ms = [1E, 7E]", AGAINST_HANDOVERS),
     (4, "kind = 'transfer_leadership', on = 'follower', duration_ms = [1E, 4E]", AGAINST_HANDOVERS),
     (14, "kind = 'replace_member', on = 'leader', duration_ms = 14E", AGAINST_HANDOVERS),
+    (6, "kind = 'slow_fsync', stalled = true, on = 'leader', duration_ms = [3E, 5E]", AGAINST_HANDOVERS),
+    (14, "kind = 'replace_member', asks_target = true, on = 'leader', duration_ms = 14E", AGAINST_OWN_REMOVALS),
+    (14, "kind = 'replace_member', asks_target = true, keep_data = true, on = 'any', duration_ms = 14E", ALONE),
+    (20, "kind = 'update_peer_urls', moves = true, on = 'any', duration_ms = 20E", ALONE),
+    (12, "kind = 'unknown_address', on = 'any', duration_ms = 12E", ALONE),
+    (6, "kind = 'repair', on = 'any', duration_ms = 6E", AGAINST_HANDOVERS),
     (14, "kind = 'replace_member', on = 'follower', duration_ms = 14E", AGAINST_CHANGES),
     (12, "kind = 'add_member', as = 'promoted', on = 'spare', duration_ms = 12E", AGAINST_CHANGES),
     (12, "kind = 'add_member', as = 'promoted', on = 'spare', duration_ms = 12E", AGAINST_CHANGES),
     (6, "kind = 'rival_operators', on = 'any', duration_ms = [4E, 6E]", AGAINST_CHANGES),
+];
+
+/// What an operator does in the middle of an outage.
+const DURING_OUTAGES: &[&str] = &[
+    "+0.5E kind = 'stop', on = 'leader', duration_ms = 7E",
+    "+2E kind = 'stop', on = 'any', duration_ms = 7E",
+    "+0.5E kind = 'transfer_leadership', on = 'follower', duration_ms = 5E",
+    "+1E kind = 'rival_operators', on = 'any', duration_ms = 5E",
+    "+6E kind = 'replace_member', on = 'any', duration_ms = 12E",
+    "+6E kind = 'replace_member', on = 'follower', duration_ms = 12E",
+    "+6E kind = 'add_member', as = 'voter', on = 'spare', duration_ms = 12E",
+];
+/// What strikes the election that follows the loss of the leader.
+const AGAINST_ELECTIONS: &[&str] = &[
+    "",
+    "kind = 'power_loss', when = 'role_changed', on = 'leader', duration_ms = [10, 2E]",
+    "kind = 'partition', when = 'role_changed', on = 'leader', duration_ms = [1E, 4E]",
+    "kind = 'stop', when = 'recovered', duration_ms = [1E, 3E]",
+];
+
+/// Outages, during which something else happens.
+const OUTAGES: [Incident; 6] = [
+    (18, "kind = 'partition', on = 'any', duration_ms = [8E, 10E]", DURING_OUTAGES),
+    (18, "kind = 'partition', on = 'leader', duration_ms = [8E, 10E]", DURING_OUTAGES),
+    (18, "kind = 'power_loss', on = 'any', duration_ms = [8E, 10E]", DURING_OUTAGES),
+    (6, "kind = 'power_loss', on = 'leader', duration_ms = [10, 4E]", AGAINST_ELECTIONS),
+    (6, "kind = 'kill', on = 'leader', duration_ms = [10, 4E]", AGAINST_ELECTIONS),
+    (3, "kind = 'reset_connections', links = 'clients', period_ms = [5, 1E], on = 'all', duration_ms = 3E", ALONE),
 ];
 
 pub fn draw(seed: u64) -> String {
@@ -108,20 +164,26 @@ pub fn draw(seed: u64) -> String {
         may_rest: false,
         has_quota: false,
         is_busy: false,
+        often: &[],
         value_bytes: None,
     };
     let at_once = draw.one_of(&[1, 4]);
     let options = member_options(&mut draw, true);
-    let fixed_limits = format!("{SHORT_TIMEOUTS}, deferred_proposals_max = {}", draw.one_of(&[4, 1_000, 1_000]));
-    let log_tail_bytes = draw.one_of(&[64, 64, 64, 1_024]);
+    let fixed_limits = format!(
+        "{SHORT_TIMEOUTS}, snapshot_answer_timeout_ms = {}, deferred_proposals_max = {}",
+        draw.one_of(&["3E", "120E"]),
+        draw.one_of(&[4, 1_000, 1_000, 1_000, 1_000]),
+    );
+    let log_tail_bytes = draw.one_of(&[64, 64, 1_024, 1_048_576]);
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = 20E"),
         format!(
             "cluster = {{ nodes = {nodes}, spares = 1, heartbeat_ms = 0.2E, election_ms = 1E, jwt = {}, {}, \
-             limits = {{ {} }} }}",
+             limits = {{ {} }}, upkeep = {{ {} }} }}",
             users.has_jwts,
             options.fields.join(", "),
             limits(&mut draw, fixed_limits, log_tail_bytes, 0, at_once, options.computation_us).join(", "),
+            upkeep(&mut draw, election, false).join(", "),
         ),
         format!(
             "network = {{ {}, latency_us_min = 300, latency_us_mean = {} }}",
@@ -137,7 +199,7 @@ pub fn draw(seed: u64) -> String {
 
 /// Picks the incidents of a run. Returns their faults, and the time at which the last one is over.
 fn incidents(draw: &mut Draw, Election(ms): Election) -> (Vec<String>, u64) {
-    let mut left: Vec<_> = DELAYS.iter().chain(&PROCEDURES).collect();
+    let mut left: Vec<_> = DELAYS.iter().chain(&PROCEDURES).chain(&OUTAGES).collect();
     let mut faults = Vec::new();
     let mut end_ms = 0;
     for _ in 0..INCIDENTS_PER_RUN {
@@ -145,10 +207,14 @@ fn incidents(draw: &mut Draw, Election(ms): Election) -> (Vec<String>, u64) {
         let from_ms = end_ms + CALM * ms + draw.below(ms);
         end_ms = from_ms + length * ms;
         faults.push(format!("{first}, at_ms = [{from_ms}], keep_quorum = false"));
-        let second = draw.one_of(seconds);
-        if !second.is_empty() {
-            // It waits for its event from just before the first fault, which may cause that event at once.
-            faults.push(format!("{second}, from_ms = {}, until_ms = {end_ms}, keep_quorum = false", from_ms - 1));
+        for second in draw.one_of(seconds).split_terminator("; ") {
+            if let Some((lag, second)) = second.strip_prefix('+').and_then(|rest| rest.split_once(' ')) {
+                let lag_ms: u64 = scaled(lag, Election(ms)).parse().expect("a number of election timeouts");
+                faults.push(format!("{second}, at_ms = [{}], keep_quorum = false", from_ms + lag_ms));
+            } else {
+                // It waits for its event from just before the first fault, which may cause that event at once.
+                faults.push(format!("{second}, from_ms = {}, until_ms = {end_ms}, keep_quorum = false", from_ms - 1));
+            }
         }
     }
     (faults, end_ms)

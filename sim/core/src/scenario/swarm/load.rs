@@ -39,6 +39,8 @@ pub struct Load {
     /// Whether the run has many clients that work on few keys and time out quickly. With many clients, each side of a
     /// partition has some.
     pub is_busy: bool,
+    /// The kinds of requests that the faults are meant to hit.
+    pub often: &'static [&'static str],
     /// The length of the longest value, if the faults or the limits need a certain one.
     pub value_bytes: Option<u64>,
 }
@@ -50,8 +52,18 @@ impl Load {
     }
 
     pub fn draw(&self, draw: &mut Draw, at_once: u64) -> Vec<String> {
-        let Load { election: Election(ms), run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy, value_bytes } =
-            *self;
+        let Load {
+            election: Election(ms),
+            run_ms,
+            nodes,
+            users,
+            is_quick,
+            may_rest,
+            has_quota,
+            is_busy,
+            often,
+            value_bytes,
+        } = *self;
         let bytes = value_bytes.unwrap_or_else(|| if is_quick { 100 } else { draw.one_of(&[0, 100, 2_000, 20_000]) });
         let rests = draw.chance(20);
         let has_edges = draw.chance(60);
@@ -70,13 +82,7 @@ impl Load {
         } else {
             draw.between(400, 600)
         };
-        let often: &[&str] = if users.count > 0 {
-            &WITH_USERS
-        } else if is_busy {
-            &["lease", "rare"]
-        } else {
-            &[]
-        };
+        let often = [often, if users.count > 0 { &WITH_USERS } else { &[] }].concat();
         vec![
             // There are enough clients that some of them are connected to healthy members, even if one member has a
             // fault until the end of the run.
@@ -104,7 +110,7 @@ impl Load {
             format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),
             "fragment_percent = 50".into(),
             format!("range_stream_percent = 10, users = {}", users.count),
-            format!("mix = {{ auth = {}, {} }}", users.weight, mix(draw, has_focus, often).join(", ")),
+            format!("mix = {{ auth = {}, {} }}", users.weight, mix(draw, has_focus, &often).join(", ")),
         ]
     }
 }

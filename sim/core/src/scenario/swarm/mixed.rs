@@ -36,7 +36,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     // would prove nothing.
     let may_rest = faults::occurrences(&faults, run_ms) >= 10;
     let is_busy = theme.is_some_and(|theme| theme.is_busy);
-    let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy, value_bytes };
+    let often = theme.map_or(&[][..], |theme| theme.often);
+    let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy, often, value_bytes };
     let mut workload = draws("workload");
     let at_once = load.draw_calls_at_once(&mut workload);
     let may_try = !is_quick && users.count == 0 && !has_quota;

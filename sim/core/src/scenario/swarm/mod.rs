@@ -11,10 +11,12 @@
 //! | `storm.rs` | one election after another |
 //! | `bursts.rs` | stops in the middle of a burst of calls, and lost messages before a long silence |
 //! | `bare_quorum.rs` | the leader fails while a member that must vote lags behind |
+//! | `backlog.rs` | values of a megabyte pile up behind a disk that hangs |
 //! | `exact.rs` | constant delays and rare heartbeats, so that a wasted round trip shows |
 //! | `drills.rs` | many scripts beside an idle member |
 //! | `fast.rs` | runs of the fast world |
 //! | `settings.rs`, `load.rs` | the members' settings and the clients' calls, for the others |
+mod backlog;
 mod bare_quorum;
 mod bursts;
 mod drills;
@@ -51,14 +53,15 @@ pub fn draw_for(world: World, seed: u64) -> String {
 fn draw(seed: u64) -> String {
     let mut draw = Seed(seed).child("kind", 0).draws();
     match draw.below(100) {
-        0..9 => storm::draw(seed),
-        9..15 => bursts::orderly(seed),
-        15..20 => bursts::quiet(seed),
-        20..25 => drills::draw(seed),
-        25..43 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
-        43..65 => incidents::draw(seed),
-        65..68 => bare_quorum::draw(seed),
-        68..77 => exact::draw(seed),
+        0..6 => storm::draw(seed),
+        6..11 => bursts::orderly(seed),
+        11..15 => bursts::quiet(seed),
+        15..21 => drills::draw(seed),
+        21..40 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
+        40..72 => incidents::draw(seed),
+        72..74 => bare_quorum::draw(seed),
+        74..76 => backlog::draw(seed),
+        76..83 => exact::draw(seed),
         _ => mixed::draw(seed, None),
     }
 }
@@ -98,8 +101,9 @@ mod tests {
             }
             // Two seeds may give the same text for a run of drills, because such a run picks its scripts only while it
             // runs.
-            let has_drills = text.contains("cluster.nodes = 1\n");
-            assert!(has_drills || texts.insert(text), "seed {seed} draws the scenario of another seed");
+            // Runs with a backlog have few variants, too.
+            let has_few_variants = text.contains("cluster.nodes = 1\n") || text.contains("1_500_000");
+            assert!(has_few_variants || texts.insert(text), "seed {seed} draws the scenario of another seed");
         }
     }
 

@@ -10,6 +10,8 @@ pub struct Theme {
     pub log_tails: &'static [u64],
     /// See [`Load::is_busy`](super::load::Load::is_busy).
     pub is_busy: bool,
+    /// See [`Load::often`](super::load::Load::often).
+    pub often: &'static [&'static str],
     /// Limits that only these faults and this load reach. A theme that has some gets no other small limits.
     pub limits: Option<&'static str>,
     /// The length of the longest value, if the theme needs a certain one.
@@ -25,19 +27,33 @@ const PLAIN: Theme = Theme {
     spares: 0,
     log_tails: &LOG_TAILS,
     is_busy: false,
+    often: &[],
     limits: None,
     value_bytes: None,
     trial: None,
     groups: &[],
 };
 
-pub const ALL: [&Theme; 8] =
-    [&MINORITIES, &MINORITIES, &SNAPSHOTS, &SNAPSHOTS, &CHANGES, &CHANGES, &WRONG_DISKS, &FULL_QUEUES];
+pub const ALL: [&Theme; 12] = [
+    &MINORITIES,
+    &MINORITIES,
+    &SNAPSHOTS,
+    &SNAPSHOTS,
+    &CHANGES,
+    &CHANGES,
+    &SLOW_MOTION,
+    &SLOW_MOTION,
+    &SLOW_MOTION,
+    &SLOW_THREADS,
+    &WRONG_DISKS,
+    &FULL_QUEUES,
+];
 
 /// The theme in which a group of members can still talk to each other, but is too small for a quorum.
 const MINORITIES: Theme = Theme {
     nodes: &[4, 4, 5, 5, 5, 7],
     is_busy: true,
+    often: &["lease", "rare"],
     groups: &[
         &[
             "kind = 'partition', shape = 'halves', on = 'leader', every_ms = 10E, duration_ms = [3E, 8E]",
@@ -64,9 +80,11 @@ const MINORITIES: Theme = Theme {
 const SNAPSHOTS: Theme = Theme {
     nodes: &[3, 3, 3, 4, 5],
     log_tails: &[64],
+    often: &["compact", "rare"],
     groups: &[
         &[
             "kind = 'kill', on = 'follower', every_ms = 9E, duration_ms = [3E, 6E]",
+            "kind = 'reset_connections', period_ms = [1, 3], on = 'follower', every_ms = 9E, duration_ms = [3E, 6E]",
             "kind = 'power_loss', on = 'rolling', every_ms = 9E, duration_ms = [3E, 6E]",
             "kind = 'partition', on = 'leader', every_ms = 14E, duration_ms = [6E, 9E]",
         ],
@@ -117,6 +135,44 @@ const CHANGES: Theme = Theme {
             "kind = 'power_loss', when = 'before fsync after conf_change_appended', times = 6, duration_ms = [10, 2E]",
             "kind = 'power_loss', when = 'conf_change_applied 2', times = 6, duration_ms = [10, 2E]",
         ],
+    ],
+    ..PLAIN
+};
+
+/// The theme in which all disks are slow for most of the run. The moments in which a member waits for its disk then
+/// last a hundred times as long as usual, so that other events fall into them.
+const SLOW_MOTION: Theme = Theme {
+    nodes: &[3, 3, 3, 4, 5],
+    log_tails: &[64, 64, 1_024],
+    is_busy: true,
+    often: &["lease", "alarm", "contest", "compact", "rare"],
+    groups: &[
+        &["kind = 'slow_fsync', extra_ms = [0.1E, 0.4E], on = 'all', every_ms = 13E, duration_ms = [9E, 12E]"],
+        &[
+            "kind = 'kill', on = 'follower', every_ms = 8E, duration_ms = [2E, 4E]",
+            "kind = 'power_loss', on = 'follower', every_ms = 8E, duration_ms = [2E, 4E]",
+            "kind = 'stop', on = 'any', every_ms = 11E, duration_ms = [3E, 9E]",
+            "kind = 'pause', on = 'follower', every_ms = 8E, duration_ms = [2E, 4E]",
+        ],
+        &[
+            "",
+            "kind = 'rival_operators', on = 'any', every_ms = 10E, duration_ms = [6E, 9E]",
+            "kind = 'rival_operators', on = 'any', every_ms = 10E, duration_ms = [6E, 9E]",
+            "kind = 'transfer_leadership', on = 'follower', every_ms = 9E, duration_ms = [1E, 3E]",
+        ],
+    ],
+    ..PLAIN
+};
+
+/// The theme in which a member is busy with a long command nearly all the time, and a snapshot or a stop interrupts it.
+const SLOW_THREADS: Theme = Theme {
+    log_tails: &[64],
+    often: &["lease", "compact", "rare"],
+    limits: Some("step_work_max = 3, inline_range_keys_max = 1"),
+    groups: &[
+        &["kind = 'slow_threads', extra_ms = [1E, 3E], on = 'n2', every_ms = 18E, duration_ms = [8E, 12E]"],
+        &["kind = 'reset_connections', period_ms = [1, 3], on = 'n2', every_ms = 6E, duration_ms = [1E, 2E]"],
+        &["", "kind = 'stop', on = 'any', every_ms = 17E, duration_ms = [3E, 9E]"],
     ],
     ..PLAIN
 };

@@ -1,5 +1,7 @@
 //! Generates random requests with fields that few clients set, and with edge-case values.
-use detcd_history::{Compact, Compare, Field, Grant, Keys, Lease, Put, Range, Request, TimeToLive, Txn};
+use detcd_history::{
+    Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Request, Text, TimeToLive, Txn,
+};
 use detcd_oracle::model::{TTL_MAX, validity::OPERATIONS_MAX};
 
 use super::Drawing;
@@ -36,6 +38,7 @@ impl Drawing<'_> {
             10 => Request::Compact(Compact { revision: self.edge_revision(), physical: self.draw.chance(70) }),
             11 => self.longest_txn(),
             12 => Request::Range(self.range(Keys::all())),
+            13 => self.txn_that_restores_a_key(key),
             _ => Request::Range(Range { revision: self.edge_revision(), ..self.range_of_span() }),
         }
     }
@@ -50,6 +53,16 @@ impl Drawing<'_> {
             3..6 => self.known.compacted + near,
             _ => self.known.compacted + self.draw.between(0, kept as u64) as i64,
         }
+    }
+
+    /// Generates a transaction that deletes `key` and puts it again. etcd notices the overlap only if the deleted range
+    /// has an end. If the put keeps the key's value or lease, the transaction fails after it has written.
+    fn txn_that_restores_a_key(&mut self, key: Text) -> Request {
+        let keys = Keys { start: key.clone(), end: Some(NO_END.into()) };
+        let delete = Request::Delete(Delete { keys, previous: self.draw.chance(50) });
+        let value = self.draw.chance(50).then(|| self.value());
+        let put = Request::Put(Put { key, value, ..Put::default() });
+        Request::Txn(Txn { success: vec![delete, put], ..Txn::default() })
     }
 
     /// Generates a transaction with a nested transaction. Their total number of compares is either exactly the limit,

@@ -3,11 +3,12 @@ mod auth;
 mod backup;
 mod concurrency;
 mod maintenance;
+mod renewals;
 
 use detcd_history::{Answer, Body, Compact, Grant, Lease, NO_CONNECTION, OpId, Outcome, Range, Request, TimeToLive};
 use detcd_node::{api::TRACE_KEY, proto::etcdserverpb as pb};
 use detcd_oracle::model::is_refusal;
-use futures::{future::BoxFuture, stream};
+use futures::future::BoxFuture;
 use http::Uri;
 use pb::{kv_client::KvClient, lease_client::LeaseClient};
 use prost::Message;
@@ -94,9 +95,7 @@ impl Wire {
                 answer(leases.lease_revoke(self.marked(request)).await?.into_inner().header, Body::Revoke)
             }
             Request::Renew(Lease { lease }) => {
-                let requests = stream::iter([pb::LeaseKeepAliveRequest { id: lease }]);
-                let response = leases.lease_keep_alive(self.marked(requests)).await?.into_inner().message().await?;
-                let response = response.ok_or_else(|| Status::internal("the renewal has no answer"))?;
+                let response = renewals::renew(self, lease).await?;
                 answer(response.header, about(lease, response.id, Body::Renew { ttl: response.ttl }))
             }
             Request::TimeToLive(TimeToLive { lease, keys }) => {

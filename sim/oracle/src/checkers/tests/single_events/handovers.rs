@@ -52,6 +52,15 @@ fn the_successor_is_a_voter_that_answers_and_has_the_longest_log() {
 }
 
 #[test]
+fn a_silent_voter_is_passed_over_whichever_faults_are_active() {
+    let answers = fault(Story::of_quiet_voters(3)).messages(&[2], 1, MessageKind::AppendResponse, 7).ticks(1, 1);
+    transfers(answers.clone(), 2).holds(HANDOVERS);
+    transfers(answers.clone(), 3).breaks(HANDOVERS, "a voter that answers");
+    let what = OperatorRequest::MoveLeader { to: 3 };
+    transfers(answers.then(Event::OperatorCall { change: 1, node: node(1), what }), 3).holds(HANDOVERS);
+}
+
+#[test]
 fn the_last_snapshot_has_every_entry_that_was_committed() {
     let asked = asked_to_stop(Story::of_quiet_voters(3).at(1, NodeEvent::Committed { index: Index(2) }), 2);
     exits(asked.clone(), 2).breaks(HANDOVERS, "all that was committed");

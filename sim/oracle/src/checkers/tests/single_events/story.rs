@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use detcd_history::{
-    Event, Nanos, NodeNumber, Stamped,
+    Answer, Body, Event, Lease, Nanos, NodeNumber, OpId, Outcome, Request, Stamped,
     node::{Index, MemberId, MessageKind, NodeEvent, Role, Term},
 };
 
@@ -77,6 +77,27 @@ impl Story {
         Story { now: Nanos(self.now.0 + ms * 1_000_000), ..self }
     }
 
+    /// Adds this many ticks of the member, each after one heartbeat interval.
+    pub fn ticks(self, member: u64, count: u64) -> Story {
+        (0..count).fold(self, |story, _| {
+            let heartbeat_ms = story.config.heartbeat_ms;
+            story.after_ms(heartbeat_ms).tick(member)
+        })
+    }
+
+    pub fn tick(self, member: u64) -> Story {
+        let clock_ms = self.now.0 / 1_000_000;
+        self.then(Event::Tick { node: node(member), clock_ms })
+    }
+
+    /// Adds a write of client 1 at this member, which returns with this outcome after this time.
+    pub fn writes(self, member: u64, ms: u64, outcome: Outcome) -> Story {
+        let request = Request::Revoke(Lease { lease: 1 });
+        let op = OpId::new(1, self.events.len() as u64);
+        let called = self.then(Event::Call { op, client: 1, node: node(member), request, token: None });
+        called.after_ms(ms).then(Event::Return { op, outcome })
+    }
+
     pub fn now(&self) -> Nanos {
         self.now
     }
@@ -119,6 +140,10 @@ impl Story {
         self.events.iter().for_each(|event| checkers.observe(event));
         checkers.finish().pop().map(|(_, verdict)| verdict)
     }
+}
+
+pub fn success() -> Outcome {
+    Outcome::Ok(Answer { member: 0, revision: 0, term: 0, body: Body::Done })
 }
 
 pub fn node(member: u64) -> NodeNumber {
