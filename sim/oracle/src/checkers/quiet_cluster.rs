@@ -79,7 +79,20 @@ struct Link {
     answered_at: Option<Nanos>,
     /// The last entry that was sent after that time.
     sent_entry: u64,
+    /// The highest commit index that an append has given the receiver.
+    told_commit: u64,
     awaits_read_index: bool,
+}
+
+impl Link {
+    /// Notes an append, and returns whether its receiver will ignore its entries. Raft ignores an append that begins
+    /// before the commit index, which happens when a repeated probe has carried more entries than the answered one. The
+    /// next append is then rejected, as after a lost message.
+    fn is_ignored(&mut self, index: Index, entries: u32, commit: Index) -> bool {
+        let is_ignored = entries > 0 && index.0 < self.told_commit;
+        self.told_commit = self.told_commit.max(commit.0.min(index.0 + u64::from(entries)));
+        is_ignored
+    }
 }
 
 struct InFlight {
@@ -186,7 +199,7 @@ impl QuietCluster {
             NodeEvent::Sent { kind: MessageKind::AppendResponse, rejects: true, .. } if !self.may_resend => {
                 unexpected("every append to continue its log")
             }
-            NodeEvent::Sent { to, kind, term, index, entries, .. } if self.runs(to) => {
+            NodeEvent::Sent { to, kind, term, index, entries, commit, .. } if self.runs(to) => {
                 let link = self.quiet.links.entry([own, to]).or_default();
                 let is_repeated = match kind {
                     MessageKind::Append
@@ -201,6 +214,11 @@ impl QuietCluster {
                 };
                 if is_repeated {
                     return unexpected("nothing to be sent twice");
+                }
+                if kind == MessageKind::Append && link.is_ignored(index, entries, commit) {
+                    self.disturbed_until = now;
+                    self.quiet = Quiet::default();
+                    return Ok(NOTHING);
                 }
                 link.in_flight.push_back(InFlight { sent_at: now, message: (kind, term, index) });
                 self.check_oldest(now, [own, to])

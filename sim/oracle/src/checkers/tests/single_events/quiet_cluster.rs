@@ -38,6 +38,23 @@ fn no_entry_is_sent_twice() {
 }
 
 #[test]
+fn an_append_is_rejected_only_if_a_repeated_probe_has_made_the_follower_ignore_one() {
+    let message = |to, kind, index, commit, entries, rejects| {
+        let (index, commit) = (Index(index), Index(commit));
+        NodeEvent::Sent { to: MemberId(to), kind, term: TERM, index, commit, entries, rejects }
+    };
+    let story = |probe_commit| {
+        Story::of_quiet_voters(3)
+            .messages(&[1], 2, MessageKind::Heartbeat, 0)
+            .at(1, message(2, MessageKind::Append, 5, probe_commit, 4, false))
+            .at(1, message(2, MessageKind::Append, 6, probe_commit, 4, false))
+            .at(2, message(1, MessageKind::AppendResponse, 10, probe_commit, 0, true))
+    };
+    story(9).holds(QUIET);
+    story(6).breaks(QUIET, "every append to continue its log");
+}
+
+#[test]
 fn only_a_disturbance_excuses_an_election_or_a_lost_connection() {
     let quiet = Story::of_quiet_voters(3).messages(&[1], 2, MessageKind::Heartbeat, 0);
     let campaigns = NodeEvent::RoleChanged { role: Role::PreCandidate, term: TERM, leader: None };
