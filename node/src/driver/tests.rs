@@ -33,7 +33,8 @@ impl Step for Stub {
     fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         if let Input::Unreachable(_) = input {
             let hard_state = Some(HardState { term: Term(1), vote: Some(MemberId(1)), commit: Index(1) });
-            let (id, entries) = (PersistId(1), Vec::new());
+            let id = PersistId(1);
+            let entries = Vec::new();
             out.push(Output::Persist(Persist { id, hard_state, entries, snapshot: None, sync: true }));
         }
     }

@@ -175,7 +175,8 @@ impl Api {
     ) -> Result<Option<Revision>, RequestError> {
         let created = contender.created;
         loop {
-            let (view, range) = (self.gate.view_across_elections(who, Action::Read(&keys)).await?, keys.clone());
+            let view = self.gate.view_across_elections(who, Action::Read(&keys)).await?;
+            let range = keys.clone();
             // Compare the create revision too. Another call with the same lease may have recreated the key, which puts
             // it behind other contenders.
             let has_key = view.store.get(&contender.key).is_some_and(|record| record.created() == created);

@@ -132,7 +132,8 @@ impl Api {
         who: &Credentials,
         keys: &KeyRange,
     ) -> Result<(ResponseHeader, Option<Record>), RequestError> {
-        let (view, keys) = (self.gate.view_across_elections(who, Action::Read(keys)).await?, keys.clone());
+        let view = self.gate.view_across_elections(who, Action::Read(keys)).await?;
+        let keys = keys.clone();
         let (revision, leader) = background::run(move || {
             (view.store.revision(), view.store.live(&keys).min_by_key(|record| record.created()).cloned())
         })

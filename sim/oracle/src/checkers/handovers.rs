@@ -78,7 +78,7 @@ struct Member {
     compacted: u64,
     /// The followers to which this leader has sent a snapshot. They may be unable to take over.
     got_snapshots: BTreeSet<MemberId>,
-    /// Those of them whose snapshot is still on its way.
+    /// The followers whose snapshot is still on its way.
     receiving: BTreeSet<MemberId>,
     applied: u64,
     /// The term and the request id of the last applied entry.

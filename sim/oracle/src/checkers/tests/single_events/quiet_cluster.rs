@@ -40,7 +40,8 @@ fn no_entry_is_sent_twice() {
 #[test]
 fn an_append_is_rejected_only_if_a_repeated_probe_has_made_the_follower_ignore_one() {
     let message = |to, kind, index, commit, entries, rejects| {
-        let (index, commit) = (Index(index), Index(commit));
+        let index = Index(index);
+        let commit = Index(commit);
         NodeEvent::Sent { to: MemberId(to), kind, term: TERM, index, commit, entries, rejects }
     };
     let story = |probe_commit| {
