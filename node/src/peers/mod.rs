@@ -242,6 +242,12 @@ impl Context {
             peer.outgoing.finish();
             peer.incoming.cut();
             self.metrics.forget_peer(peer.id);
+            // The queue is dropped in the end, because the peer may never read it.
+            let patience = self.host.clock.sleep(Duration::from_millis(self.handle.limits.peer_read_timeout_ms));
+            tasks::spawn(async move {
+                patience.await;
+                peer.outgoing.close();
+            });
         }
         for (id, urls) in wanted {
             match peers.get(&id) {

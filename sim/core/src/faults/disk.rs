@@ -11,7 +11,7 @@ use crate::{
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
-        Box::new(SlowFsync { stalled: false, extra_ms: Span::just(50) }),
+        Box::new(SlowFsync { stalled: false, extra_ms: Span::just(50), directory: ALL_FILES }),
         Box::new(FsyncError { files: Files::new(LOG) }),
         Box::new(IoError { io: IoKind::Write, files: Files::new(LOG) }),
         Box::new(OneIoError { io: IoKind::Write, files: Files::new(ALL_FILES), after: Span::just(0) }),
@@ -20,7 +20,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
 }
 
 pub fn lasting() -> Vec<Box<dyn Fault>> {
-    vec![Box::new(SlowFsync { stalled: true, extra_ms: Span::just(0) })]
+    vec![Box::new(SlowFsync { stalled: true, extra_ms: Span::just(0), directory: ALL_FILES })]
 }
 
 /// The files that a fault affects.
@@ -90,6 +90,7 @@ impl Files {
 struct SlowFsync {
     stalled: bool,
     extra_ms: Span,
+    directory: Directory,
 }
 
 #[async_trait]
@@ -107,8 +108,12 @@ impl Fault for SlowFsync {
         fields.flag("stalled", doc, &mut self.stalled);
         let doc = "Each fsync takes this much longer. You cannot combine this with `stalled = true`.";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
+        visit_directory(fields, &mut self.directory);
         if self.stalled {
             fields.exclude("extra_ms", "a stalled disk does no fsync; expected either extra_ms or stalled = true");
+            fields.exclude("files", "a disk stalls as a whole; expected either files or stalled = true");
+        } else if fields.hits_program() == Some(true) {
+            fields.exclude("files", "these are the files of a member; all fsyncs of a program are slowed down");
         }
     }
 
@@ -117,7 +122,8 @@ impl Fault for SlowFsync {
     }
 
     fn effect(&self) -> Option<Effect> {
-        Some(if self.stalled { Effect::Stall } else { Effect::SlowSync(millis(self.extra_ms)) })
+        let effect = if self.stalled { Effect::Stall } else { Effect::SlowSync(millis(self.extra_ms)) };
+        (self.directory != SNAPSHOTS).then_some(effect)
     }
 
     /// Stalls the targets' disks, or slows down their fsyncs. Returns how many operations were affected.
@@ -126,7 +132,7 @@ impl Fault for SlowFsync {
             if self.stalled {
                 return disk.stall_until(injection.wait_for_end()).await.into();
             }
-            let fault = disk.with_faults(|faults| faults.add_slow_sync(1, self.extra_ms.millis()));
+            let fault = disk.with_faults(|faults| faults.add_slow_sync(1, self.extra_ms.millis(), Paths::all()));
             injection.wait_for_end().await;
             return disk.with_faults(|faults| faults.remove_fault(fault));
         }
@@ -142,7 +148,8 @@ impl Fault for SlowFsync {
             stalled() - before
         } else {
             let extra = self.extra_ms.millis();
-            let armed: Vec<_> = disks.iter().map(|disk| disk.slow_sync(1, extra)).collect();
+            let armed: Vec<_> =
+                disks.iter().map(|disk| disk.slow_sync(1, extra, Paths::under(self.directory))).collect();
             injection.wait_for_end().await;
             let slowed = disks.iter().zip(armed).map(|(disk, fault)| disk.remove_fault(fault)).sum();
             // The fault lasts until the last fsync that it has slowed down is complete.

@@ -40,7 +40,7 @@ impl Fault for SlowThreads {
         injection.wait_for_end().await;
         loads().for_each(|load| load.lock().extra -= extra);
         let slowed = computations() - before;
-        injection.sleep_until((injection.context.time.now() + extra).min(injection.context.end)).await;
+        injection.sleep_until(injection.context.time.now() + extra).await;
         slowed
     }
 }

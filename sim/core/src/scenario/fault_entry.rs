@@ -249,8 +249,8 @@ fn read_target(
 fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cluster) {
     let targets = fault.properties().targets;
     match target {
-        Target::Node(number) if number.0 > cluster.nodes => {
-            fields.wrong("on", format!("expected a node of the cluster, up to n{}", cluster.nodes));
+        Target::Node(number) if number.0 > cluster.nodes + cluster.spares => {
+            fields.wrong("on", format!("expected a node of the cluster, up to n{}", cluster.nodes + cluster.spares));
         }
         Target::Leader | Target::Follower if cluster.nodes == 1 => {
             fields.wrong("on", "a cluster of one node has no other roles; expected any");

@@ -411,11 +411,21 @@ impl Scenario {
         };
         lacking::check(&scenario, fields);
         scenario.check_exact_bounds(fields);
+        scenario.check_trials(fields);
         scenario
     }
 }
 
 impl Scenario {
+    /// Rejects the trials that authentication would deny. The others have clusters of their own.
+    fn check_trials(&self, fields: &mut Fields) {
+        let mut kinds = self.faults.iter().map(|entry| entry.fault.kind());
+        let denied = kinds.find(|kind| ["odd_requests", "downgrade", "recovery_drill"].contains(kind));
+        if let Some(kind) = denied.filter(|_| self.workload.users > 0) {
+            fields.wrong("workload", format!("the trial {kind} does not log in; remove it, or workload.users"));
+        }
+    }
+
     fn check_exact_bounds(&self, fields: &mut Fields) {
         if !self.bounds.is_exact {
             return;
@@ -425,6 +435,11 @@ impl Scenario {
         if !is_constant(network.nodes) || !is_constant(network.clients) || disk.sync_us_min != disk.sync_us_mean {
             let expected = "bounds.exact needs constant delays; expected latency_us_mean = latency_us_min, \
                             sync_us_mean = sync_us_min, and no loss_percent";
+            fields.wrong("bounds", expected);
+        } else if 20 * u64::from(network.nodes.latency_us_min.max(disk.sync_us_min)) > 1_000 * self.cluster.heartbeat_ms
+        {
+            let expected = "bounds.exact needs rare heartbeats; expected a cluster.heartbeat_ms that is at least 20 \
+                            times as long as the latency between members, and as an fsync";
             fields.wrong("bounds", expected);
         } else if self.workload.users > 0 {
             fields

@@ -306,6 +306,18 @@ fn mistakes_of_a_fault() {
 }
 
 #[test]
+fn settings_under_which_a_correct_cluster_would_fail() {
+    let texts = [
+        "workload.users = 1\nfaults = [{ kind = 'recovery_drill', at_ms = [9_000], duration_ms = 1 }]",
+        "network = { latency_us_min = 6_000, latency_us_mean = 6_000 }\n\
+         disk = { sync_us_min = 1, sync_us_mean = 1 }\nbounds.exact = true",
+    ];
+    let errors = report(CLAIM, &texts, "");
+    assert!(errors.contains("the trial recovery_drill does not log in"), "{errors}");
+    assert!(errors.contains("bounds.exact needs rare heartbeats"), "{errors}");
+}
+
+#[test]
 fn mistakes_of_time() {
     let texts = [
         "every_ms = 5_000, duration_ms = [2_000, 1_000]",

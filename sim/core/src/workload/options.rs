@@ -37,6 +37,8 @@ pub struct WorkloadOptions {
     pub late_rate_percent: u64,
     /// The length of the longest values, in bytes.
     pub value_bytes_max: u64,
+    /// A client's compaction leaves up to this many revisions.
+    pub kept_revisions_max: u64,
     /// The number of watchers that share a client's stream.
     pub watches: u64,
     /// The share of gets and ranges that are serializable, not linearizable.
@@ -73,7 +75,7 @@ pub struct Mix {
 const USERS_DOC: &str = "If this is not 0, the first client adds `root` and this many other users (`u1`, `u2` and so \
     on), gives each a role with permissions for some keys, and enables authentication (RBAC). Each call is then made \
     as a random user, who logs in again if the token is refused. Tokens do not expire. A scenario with users cannot \
-    have trials, because trials do not log in.";
+    have the trials `odd_requests`, `downgrade` and `recovery_drill`, because they do not log in.";
 const RATE_DOC: &str = "All clients together make this many calls a second.";
 const TIMEOUT_DOC: &str = "A client gives up on a call after this long without an answer.";
 const KEEP_ALIVE_DOC: &str = "A waiting client pings its member after this long without any data from it. If the ping \
@@ -85,7 +87,10 @@ const LATE_RATE_DOC: &str =
     "In the last two thirds of the recovery phase, the clients slow down to this share of the `ops_per_second` rate.";
 const EDGES_DOC: &str = "If true, the clients favour edge cases: keys, values, operands of comparisons and ranges of \
     permissions are often empty, equal, prefixes of each other or one byte apart.";
-const VALUE_DOC: &str = "The clients write values of up to this size.";
+const VALUE_DOC: &str =
+    "The clients write values of up to this size. The values of one request have at most 1,500,000 bytes together.";
+const KEPT_DOC: &str = "When a client compacts, it keeps up to this many revisions. With a low number, compactions \
+    often overtake watches and reads.";
 const WATCHES_DOC: &str = "Each watching client has this many watches, which share one stream.";
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
@@ -119,6 +124,7 @@ impl WorkloadOptions {
             load_ms,
             has_edges: fields.flag("edges", EDGES_DOC, false),
             value_bytes_max: fields.number("value_bytes_max", VALUE_DOC, 0..=2_000_000, 100),
+            kept_revisions_max: fields.number("kept_revisions_max", KEPT_DOC, 4..=1_000_000, 200),
             watches: fields.number("watches", WATCHES_DOC, 1..=WatcherId::PER_STREAM, 2),
             serializable_percent: fields.number("serializable_percent", SERIALIZABLE_DOC, 0..=100, 20),
             gateway_percent: fields.number("gateway_percent", GATEWAY_DOC, 0..=100, 0),

@@ -9,7 +9,7 @@
 //!
 //! A member without a leader must answer, too. It must return an error once the request has waited for
 //! `request_timeout_ms`. This is checked only if the client waits that long, and only if the member is affected by no
-//! fault other than a partition between members.
+//! fault other than a partition between members. That includes a member that has only just started.
 //!
 //! Healthy connections may also lose bytes, and deliver them late. Time in which the network delays a message that the
 //! call needs does not count ([`NetworkDelays`]). If a client gives up while the time that does count is still within
@@ -60,6 +60,8 @@ pub struct BoundedLatency {
     replay: LogReplay,
     /// The time at which each node last started.
     started_at: PerNode<Nanos>,
+    /// The time since which each running process has accepted clients.
+    serving_since: PerNode<Option<Nanos>>,
     /// The current connection of each client.
     connected: BTreeMap<u64, Connection>,
     /// The time at which each client last got an answer. A late answer from a member that the client has already moved
@@ -78,6 +80,8 @@ struct Connection {
     node: NodeNumber,
     /// The client's first call over this connection.
     first: OpId,
+    /// The time of that call.
+    opened_at: Nanos,
     /// Whether an answer has shown that a process has accepted the connection.
     is_established: bool,
 }
@@ -116,6 +120,7 @@ impl BoundedLatency {
             delays: NetworkDelays::default(),
             replay: LogReplay::default(),
             started_at: PerNode::default(),
+            serving_since: PerNode::default(),
             connected: BTreeMap::new(),
             answered_at: BTreeMap::new(),
             observers: BTreeSet::new(),
@@ -147,13 +152,15 @@ impl BoundedLatency {
     fn update(&mut self, event: &Stamped) -> Finding {
         match &event.event {
             Event::Started { node, .. } => self.started_at[*node] = event.at,
+            Event::Node { node, event: NodeEvent::Serving } => self.serving_since[*node] = Some(event.at),
             Event::Killed { node, .. } | Event::Exited { node, .. } => self.process_ended(*node),
             Event::Call { op, client, node, request, token } => {
                 if observes(request) {
                     self.observers.insert(*op);
                 }
                 if self.connected.get(client).is_none_or(|known| known.node != *node) {
-                    self.connected.insert(*client, Connection { node: *node, first: *op, is_established: false });
+                    let connection = Connection { node: *node, first: *op, opened_at: event.at, is_established: false };
+                    self.connected.insert(*client, connection);
                 }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
                 // A fault that has ended since the client's last answer may have reset its connection, too.
@@ -161,7 +168,7 @@ impl BoundedLatency {
                 let is_disconnected =
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
                 let is_settled = unaffected_since.is_some_and(|since| since.0 + self.settled_ns <= event.at.0);
-                if is_settled && !is_disconnected && !request.waits() {
+                if (is_settled && !is_disconnected || self.has_new_connection(*client, event.at)) && !request.waits() {
                     self.unaffected_calls.insert(*op, (*node, event.at, has_one_timeout(request)));
                 }
                 let serves_since = self.healthy.serves_since(*node, &self.latest_config);
@@ -215,8 +222,18 @@ impl BoundedLatency {
         Ok(NOTHING)
     }
 
+    /// Whether the client has connected to a process that was already serving, and no fault or lost packet has been in
+    /// its way since. Such a client need not wait until its member has settled.
+    fn has_new_connection(&self, client: u64, now: Nanos) -> bool {
+        let Connection { node, opened_at, .. } = self.connected[&client];
+        let delayed_until = self.delays.end_for_request(client, node, false, &self.healthy, &self.latest_config);
+        let is_earlier = |since: Option<Nanos>| since.is_some_and(|since| since < opened_at);
+        is_earlier(self.serving_since[node]) && is_earlier(self.healthy.unaffected_since(node)) && delayed_until < now
+    }
+
     /// The connections that a process has accepted end with it, although its last answers may still arrive.
     fn process_ended(&mut self, node: NodeNumber) {
+        self.serving_since[node] = None;
         self.connected.retain(|_, connection| connection.node != node || !connection.is_established);
     }
 

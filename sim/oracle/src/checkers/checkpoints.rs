@@ -5,7 +5,8 @@
 //!
 //! How it checks: once no fault has affected a member for [`SETTLED`] election timeouts and the pause after a failed
 //! checkpoint, it must have completed the checkpoint that it had begun before that time, or a later one. A restart or a
-//! snapshot from the leader also settles the matter.
+//! snapshot from the leader also settles the matter. A checkpoint must never take the place of a newer snapshot from
+//! the leader, because the log that would close the gap is gone.
 //!
 //! What it does not see: a member that never begins a checkpoint.
 use detcd_history::{Event, Nanos, NodeNumber, Stamped, node::NodeEvent};
@@ -24,6 +25,8 @@ pub struct Checkpoints {
     healthy: Healthy,
     /// When each node has begun its oldest checkpoint that is not complete.
     began_at: PerNode<Option<Nanos>>,
+    /// The index of the last snapshot that each process has installed.
+    installed: PerNode<u64>,
 }
 
 impl Checkpoints {
@@ -33,7 +36,18 @@ impl Checkpoints {
             bound_ns: bound_ms * 1_000_000,
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             began_at: PerNode::default(),
+            installed: PerNode::default(),
         }
+    }
+
+    fn complete(&mut self, node: NodeNumber, index: u64) -> Finding {
+        let installed = self.installed[node];
+        if index < installed {
+            let subject = format!("the checkpoint of {node} at index {index}");
+            let expected = format!("it to be dropped, as the snapshot at index {installed} is newer");
+            return Violation::new(subject, expected, "it has replaced that snapshot").at_index(index).report();
+        }
+        Ok(self.began_at[node].take().map_or(NOTHING, |_| CHECKED))
     }
 
     fn check(&self, node: NodeNumber, now: Nanos) -> Finding {
@@ -53,12 +67,17 @@ impl Checker for Checkpoints {
     fn observe(&mut self, event: &Stamped) -> Finding {
         self.healthy.observe(event);
         match event.event {
-            Event::Started { node, .. } => self.began_at[node] = None,
+            Event::Started { node, .. } => {
+                self.began_at[node] = None;
+                self.installed[node] = 0;
+            }
             Event::Node { node, event: NodeEvent::CheckpointStarted { .. } } => {
                 self.began_at[node].get_or_insert(event.at);
             }
-            Event::Node { node, event: NodeEvent::CheckpointDone { .. } | NodeEvent::SnapshotInstalled { .. } } => {
-                return Ok(self.began_at[node].take().map_or(NOTHING, |_| CHECKED));
+            Event::Node { node, event: NodeEvent::CheckpointDone { index } } => return self.complete(node, index.0),
+            Event::Node { node, event: NodeEvent::SnapshotInstalled { index, .. } } => {
+                self.installed[node] = index.0;
+                return self.complete(node, index.0);
             }
             Event::Node { node, event: NodeEvent::Applied { .. } } => return self.check(node, event.at),
             _ => {}

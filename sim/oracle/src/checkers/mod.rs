@@ -151,10 +151,12 @@ impl CheckerConfig {
     }
 
     /// Whether a cluster without faults meets every timeout of its members with room to spare, and all members follow
-    /// today's rules. The delays of the world vary exponentially, so they must be far below the election timeout.
+    /// today's rules. The delays of the world vary exponentially, so they must be far below the election timeout. A
+    /// round trip must also fit into a heartbeat interval.
     fn is_orderly(&self) -> bool {
         let Delays { peer_ns, sync_ns, processor_ns, .. } = self.delays;
-        let is_fast = 25 * peer_ns.max(sync_ns).max(processor_ns) <= self.election_ms * 1_000_000;
+        let is_fast = 25 * peer_ns.max(sync_ns).max(processor_ns) <= self.election_ms * 1_000_000
+            && 2 * peer_ns <= self.heartbeat_ms * 1_000_000;
         let has_patience = self.limits.peer_read_timeout_ms >= self.election_ms;
         (self.is_exact || is_fast && has_patience) && self.has_services && !self.has_earlier_release
     }

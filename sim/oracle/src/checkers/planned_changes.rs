@@ -107,7 +107,11 @@ impl PlannedChanges {
                 self.change = self.begin(now);
                 self.active_faults += 1;
             }
-            Event::Fault { on: false, .. } => self.active_faults -= 1,
+            Event::Fault { on: false, .. } => {
+                self.active_faults -= 1;
+                // What an operator does after an unplanned fault is not part of that fault.
+                self.change.take_if(|change| !change.is_planned);
+            }
             Event::Delayed { until, .. } => self.delayed_until = self.delayed_until.max(*until),
             // The next process on this node is none of those that were healthy.
             Event::Started { node, .. } => {

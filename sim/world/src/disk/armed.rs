@@ -67,9 +67,10 @@ pub struct ErrorFault {
     pub affected: u64,
 }
 
-/// A fault that multiplies the duration of syncs by `factor`, and then adds `extra`.
+/// A fault that multiplies the duration of syncs of `paths` by `factor`, and then adds `extra`.
 pub struct SlowSync {
     pub id: FaultId,
+    pub paths: Paths,
     pub factor: u32,
     pub extra: Duration,
     pub affected: u64,
@@ -133,14 +134,15 @@ impl Faults {
         id
     }
 
-    pub fn add_slow_sync(&mut self, factor: u32, extra: Duration) -> FaultId {
+    pub fn add_slow_sync(&mut self, factor: u32, extra: Duration, paths: Paths) -> FaultId {
         let id = self.next_id();
-        self.slow.push(SlowSync { id, factor, extra, affected: 0 });
+        self.slow.push(SlowSync { id, paths, factor, extra, affected: 0 });
         id
     }
 
-    pub fn sync_time(&mut self, drawn: Duration) -> Duration {
-        self.slow.iter_mut().fold(drawn, |time, slow| {
+    /// Returns the duration of a sync of this path, which takes `drawn` without faults.
+    pub fn sync_time(&mut self, path: &str, drawn: Duration) -> Duration {
+        self.slow.iter_mut().filter(|slow| slow.paths.contain(path)).fold(drawn, |time, slow| {
             slow.affected += 1;
             time.saturating_mul(slow.factor).saturating_add(slow.extra)
         })

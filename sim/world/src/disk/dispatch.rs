@@ -26,8 +26,10 @@ impl DiskState {
         let changes = !matches!(op, DirOp::List(_) | DirOp::Open(_, Open::Read | Open::Write));
         let cost = match &op {
             DirOp::SyncDir(path) => {
-                self.events.push(DiskEvent::SyncCalled { path: normalize(path) });
-                self.draw_sync_duration()
+                let path = normalize(path);
+                let duration = self.draw_sync_duration(&path);
+                self.events.push(DiskEvent::SyncCalled { path });
+                duration
             }
             _ => self.timing.entry.draw(&mut self.rng),
         };
@@ -49,7 +51,7 @@ impl DiskState {
             }
             FileOp::Write { data, sync, .. } => {
                 let write = self.timing.write.draw(&mut self.rng) + transfer(data.len() as u64);
-                let sync = if *sync { self.draw_sync_duration() } else { Duration::ZERO };
+                let sync = if *sync { self.draw_file_sync_duration(file) } else { Duration::ZERO };
                 self.cost(true, write + sync)
             }
             FileOp::SetLen { .. } | FileOp::Allocate { .. } => {
@@ -57,7 +59,7 @@ impl DiskState {
                 self.cost(true, cost)
             }
             FileOp::Sync => {
-                let cost = self.draw_sync_duration();
+                let cost = self.draw_file_sync_duration(file);
                 self.cost(true, cost)
             }
         }
@@ -68,10 +70,15 @@ impl DiskState {
         Cost { duration, stalled_until: changes.then_some(self.faults.stalled_until) }
     }
 
-    fn draw_sync_duration(&mut self) -> Duration {
+    fn draw_file_sync_duration(&mut self, file: FileId) -> Duration {
+        let path = self.files[&file].path.clone();
+        self.draw_sync_duration(&path)
+    }
+
+    fn draw_sync_duration(&mut self, path: &str) -> Duration {
         let drawn = self.timing.sync.draw(&mut self.rng);
-        self.stats.slowed_syncs += u64::from(!self.faults.slow.is_empty());
-        self.faults.sync_time(drawn)
+        self.stats.slowed_syncs += u64::from(self.faults.slow.iter().any(|slow| slow.paths.contain(path)));
+        self.faults.sync_time(path, drawn)
     }
 
     /// Completes the operations on a file that are due.

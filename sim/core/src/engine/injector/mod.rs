@@ -262,7 +262,20 @@ impl Injector {
         };
         cluster.numbers().for_each(|number| cluster.forbid_exits(number));
         context.record_healthy();
+        self.record_links_once_disks_are_idle();
         incomplete
+    }
+
+    /// A node does not count as linked while a slow fsync outlasts the faults. This records the end of that time.
+    fn record_links_once_disks_are_idle(&self) {
+        let context = self.context.clone();
+        let idle_at = context.cluster.numbers().map(|number| context.disk(number).idle_at()).max().unwrap_or_default();
+        if idle_at > context.time.now() + context.election {
+            executor::spawn(async move {
+                context.time.sleep_until(idle_at).await;
+                context.record_links();
+            });
+        }
     }
 
     /// Injects the permanent faults (see [`Schedule::lasting`]). They stay active until `end`, the end of the run.

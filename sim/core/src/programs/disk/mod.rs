@@ -178,6 +178,6 @@ impl Storage for GuestDisk {
     }
 
     fn sync_time(&self) -> Duration {
-        self.state.lock().faults.sync_time(SYNC_TIME)
+        self.state.lock().faults.sync_time("/", SYNC_TIME)
     }
 }

@@ -5,7 +5,7 @@ use detcd_world::seed::{Draw, Seed};
 
 use super::{
     Election, fault_list, scaled,
-    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options},
+    settings::{CHECKPOINT_SIZES, LOG_TAILS, USUAL_TIMEOUTS, limits, member_options},
 };
 
 /// Faults that lose the messages that are in flight when the load ends.
@@ -78,7 +78,7 @@ pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64], is
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);
     let nodes = draw.one_of(nodes);
-    let options = member_options(draw, true);
+    let options = member_options(draw, true, &CHECKPOINT_SIZES);
     let latency = if is_slow {
         format!("latency_us_min = {us}, latency_us_mean = {us}", us = 90 * ms)
     } else {

@@ -5,7 +5,10 @@
 //! The cluster is quiet before and after a single incident.
 use detcd_world::seed::Seed;
 
-use super::{Election, fault_list, scaled, settings::member_options};
+use super::{
+    Election, fault_list, scaled,
+    settings::{CHECKPOINT_SIZES, member_options},
+};
 
 /// The incidents, each with the fewest members that it needs.
 const INCIDENTS: [(u64, &[&str]); 12] = [
@@ -51,7 +54,7 @@ pub fn draw(seed: u64) -> String {
         format!(
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {heartbeat_ms}, election_ms = 1E, pre_vote = {}, {} }}",
             draw.chance(85),
-            member_options(&mut draw, true).fields.join(", "),
+            member_options(&mut draw, true, &CHECKPOINT_SIZES).fields.join(", "),
         ),
         format!("network = {{ {}, clients = {{ {} }} }}", delay(1_000 * latency_ms), delay(draw.one_of(&[300, 5_000]))),
         "disk = { sync_us_min = 150, sync_us_mean = 150 }".into(),

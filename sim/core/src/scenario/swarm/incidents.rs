@@ -10,7 +10,7 @@ use super::{
     Election, fault_list,
     load::{Load, Users},
     scaled,
-    settings::{limits, member_options, retransmissions, upkeep},
+    settings::{CHECKPOINT_SIZES, limits, member_options, retransmissions, upkeep},
 };
 
 /// Timeouts that are so short that a fault outlasts them, and that clients and operators wait longer than members. A
@@ -26,7 +26,8 @@ const CALM: u64 = 8;
 
 /// An incident: its length in election timeouts, the fault that begins it, and the faults of which one strikes during
 /// it. Such a second fault waits for an event, or begins with the time by which it follows the first, as in `+6E`. An
-/// empty text stands for no fault, and a semicolon separates two faults that come together.
+/// empty text stands for no fault, and a semicolon separates two faults that come together. The target `added` is the
+/// spare machine.
 type Incident = (u64, &'static str, &'static [&'static str]);
 
 const ALONE: &[&str] = &[""];
@@ -66,6 +67,13 @@ const AGAINST_SNAPSHOTS: &[&str] = &[
     "kind = 'power_loss', when = 'before fsync 2 after log_restarted', duration_ms = [10, 1E]",
     "kind = 'power_loss', when = 'snapshot_installed', duration_ms = [10, 1E]",
 ];
+/// What overtakes a checkpoint whose files are slow, while the WAL is not.
+const AGAINST_CHECKPOINTS: &[&str] = &[
+    "+1E kind = 'reset_connections', period_ms = 2, on = 'n2', duration_ms = [1.5E, 2.5E]",
+    "+1E kind = 'reset_connections', period_ms = 2, on = 'n2', duration_ms = [1.5E, 2.5E]",
+    "+2E kind = 'stop', on = 'n2', duration_ms = [1E, 6E]",
+    "+2E kind = 'repair', on = 'n2', duration_ms = 6E",
+];
 /// What strikes a change of the leader.
 const AGAINST_HANDOVERS: &[&str] = &[
     "",
@@ -97,8 +105,22 @@ const AGAINST_OWN_REMOVALS: &[&str] = &[
     "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = 1.2E",
 ];
 
+/// What a member that stays a learner has to do.
+const FOR_LEARNERS: &[&str] = &[
+    "+9E kind = 'recovery_drill', rounds = 1, on = 'learner', duration_ms = 10",
+    "+9E kind = 'recovery_drill', rounds = 1, on = 'learner', duration_ms = 10; \
+     +10E kind = 'stop', on = 'leader', duration_ms = 2E",
+    "+9E kind = 'power_loss', on = 'learner', duration_ms = [10, 2E]",
+];
+
 /// Procedures of several steps, one of which fails.
-const PROCEDURES: [Incident; 20] = [
+const PROCEDURES: [Incident; 22] = [
+    (
+        9,
+        "kind = 'slow_fsync', files = 'snapshots', extra_ms = [4E, 6E], on = 'n2', duration_ms = 2E",
+        AGAINST_CHECKPOINTS,
+    ),
+    (13, "kind = 'replace_member', as = 'learner', on = 'follower', duration_ms = 8E", FOR_LEARNERS),
     (8, "kind = 'reset_connections', period_ms = 2, on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
     (8, "kind = 'kill', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
     (8, "kind = 'power_loss', on = 'follower', duration_ms = [2E, 3E]", AGAINST_SNAPSHOTS),
@@ -130,6 +152,15 @@ const DURING_OUTAGES: &[&str] = &[
     "+6E kind = 'replace_member', on = 'any', duration_ms = 12E",
     "+6E kind = 'replace_member', on = 'follower', duration_ms = 12E",
     "+6E kind = 'add_member', as = 'voter', on = 'spare', duration_ms = 12E",
+    "+1E kind = 'kill', on = 'all', duration_ms = 10",
+];
+/// What happens to a member that a follower does not know, because it was cut off when the member was added.
+const FOR_STRANGERS: &[&str] = &["+0.1E kind = 'add_member', as = 'voter', on = 'spare', duration_ms = 26E; \
+     +3E kind = 'transfer_leadership', on = 'added', duration_ms = 2E"];
+/// What happens to a member that has restarted without a quorum.
+const AFTER_LONELY_STARTS: &[&str] = &[
+    "+0.5E kind = 'kill', on = 'n1', duration_ms = 10",
+    "+0.5E kind = 'power_loss', on = 'n1', duration_ms = 10; +3E kind = 'stop', on = 'n1', duration_ms = 7E",
 ];
 /// What strikes the election that follows the loss of the leader.
 const AGAINST_ELECTIONS: &[&str] = &[
@@ -140,7 +171,9 @@ const AGAINST_ELECTIONS: &[&str] = &[
 ];
 
 /// Outages, during which something else happens.
-const OUTAGES: [Incident; 6] = [
+const OUTAGES: [Incident; 8] = [
+    (27, "kind = 'partition', on = 'follower', duration_ms = 6E", FOR_STRANGERS),
+    (10, "kind = 'partition', on = 'n1', duration_ms = [8E, 10E]", AFTER_LONELY_STARTS),
     (18, "kind = 'partition', on = 'any', duration_ms = [8E, 10E]", DURING_OUTAGES),
     (18, "kind = 'partition', on = 'leader', duration_ms = [8E, 10E]", DURING_OUTAGES),
     (18, "kind = 'power_loss', on = 'any', duration_ms = [8E, 10E]", DURING_OUTAGES),
@@ -154,7 +187,11 @@ pub fn draw(seed: u64) -> String {
     let nodes = draw.one_of(&[3, 3, 3, 3, 4, 5]);
     let election = Election(draw.one_of(&[100, 200, 500]));
     let (faults, run_ms) = incidents(&mut draw, election);
-    let users = Users::draw(&mut draw, false);
+    let faults = fault_list(&faults).replace("'added'", &format!("'n{}'", nodes + 1));
+    // The load is light, so a fault finds a snapshot or a checkpoint to strike only if the members make many.
+    let needs_snapshots = faults.contains("snapshot") || faults.contains("log_restarted");
+    // Drills do not log in.
+    let users = if faults.contains("drill") { Users::default() } else { Users::draw(&mut draw, false) };
     let load = Load {
         election,
         run_ms,
@@ -168,13 +205,13 @@ pub fn draw(seed: u64) -> String {
         value_bytes: None,
     };
     let at_once = draw.one_of(&[1, 4]);
-    let options = member_options(&mut draw, true);
+    let options = member_options(&mut draw, true, if needs_snapshots { &[512] } else { &CHECKPOINT_SIZES });
     let fixed_limits = format!(
         "{SHORT_TIMEOUTS}, snapshot_answer_timeout_ms = {}, deferred_proposals_max = {}",
         draw.one_of(&["3E", "120E"]),
         draw.one_of(&[4, 1_000, 1_000, 1_000, 1_000]),
     );
-    let log_tail_bytes = draw.one_of(&[64, 64, 1_024, 1_048_576]);
+    let log_tail_bytes = if needs_snapshots { 64 } else { draw.one_of(&[64, 1_024, 1_048_576]) };
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = 20E"),
         format!(
@@ -191,7 +228,7 @@ pub fn draw(seed: u64) -> String {
             draw.one_of(&[400, 1_000])
         ),
         format!("workload = {{ {} }}", load.draw(&mut draw, at_once).join(", ")),
-        fault_list(&faults),
+        faults,
         "expect = { acknowledged_min = 100, under_fault_min = 1, must_take_effect = [] }\n".into(),
     ];
     scaled(&lines.join("\n"), election)

@@ -103,6 +103,7 @@ impl Load {
             format!("keep_alive_ms = {}", 10 * ms),
             format!("rest_ms = {}", if rests && may_rest { draw.between(1, 5) * ms } else { 0 }),
             format!("value_bytes_max = {bytes}"),
+            format!("kept_revisions_max = {}", draw.one_of(&[8, 30, 200, 200])),
             // With a lower share of serializable reads, faults and denials could make all of them fail, and leave none
             // to check.
             format!("serializable_percent = {}", draw.between(25, 50)),

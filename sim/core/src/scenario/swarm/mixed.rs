@@ -5,7 +5,7 @@ use super::{
     Election, fault_list, faults,
     load::{Load, Users},
     scaled,
-    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions, upkeep},
+    settings::{CHECKPOINT_SIZES, LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions, upkeep},
     themes::Theme,
 };
 
@@ -23,7 +23,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let run_ms = draw.between(40, 80) * election.0;
     let users = Users::draw(&mut draws("users"), is_quick);
     let value_bytes = theme.and_then(|theme| theme.value_bytes);
-    let has_quota = users.count == 0 && value_bytes.is_none() && draw.chance(8);
+    let has_quota = users.count == 0 && value_bytes.is_none() && draw.chance(14);
     // These values fill the quota between two compactions.
     let value_bytes = value_bytes.or(has_quota.then_some(1_000));
     let log_tail_bytes = draw.one_of(theme.map_or(&LOG_TAILS, |theme| theme.log_tails));
@@ -45,7 +45,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         Some(trial) => faults.extend(may_try.then(|| scaled(trial, election))),
         None => faults.extend(faults::trial(&mut draws("trial"), election, run_ms, !may_try)),
     }
-    let options = member_options(&mut draws("files"), is_quick);
+    let options = member_options(&mut draws("files"), is_quick, &CHECKPOINT_SIZES);
     let timeouts = scaled(USUAL_TIMEOUTS, election);
     let fixed_limits = own_limits.into_iter().fold(timeouts, |timeouts, own| format!("{timeouts}, {own}"));
     let lines = [

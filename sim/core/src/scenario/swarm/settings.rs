@@ -22,14 +22,17 @@ pub struct MemberOptions {
     pub computation_us: u64,
 }
 
+/// The usual values of `checkpoint_bytes`.
+pub const CHECKPOINT_SIZES: [u64; 4] = [512, 2_048, 8_192, 65_536];
+
 /// Picks the members' options. The size limits are small, so that WAL segments rotate and checkpoints happen often.
-pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
+pub fn member_options(draw: &mut Draw, is_quick: bool, checkpoint_sizes: &[u64]) -> MemberOptions {
     let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
     let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);
     let computation_us = if is_quick { 100 } else { computation_us };
     let fields = vec![
         format!("segment_bytes = {}", draw.one_of(&[4_096, 8_192, 65_536])),
-        format!("checkpoint_bytes = {}", draw.one_of(&[512, 2_048, 8_192, 65_536])),
+        format!("checkpoint_bytes = {}", draw.one_of(checkpoint_sizes)),
         format!("files_kept = {}", draw.between(1, 5)),
         format!("long_reads = {}", draw.between(1, 4)),
         format!("watch_progress_ms = {}", draw.one_of(&[100, 500, 600_000])),
@@ -115,6 +118,6 @@ pub fn upkeep(draw: &mut Draw, Election(ms): Election, has_quota: bool) -> Vec<S
         ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect();
     let flags = [("auto_repair", 40), ("compare_at_start", 20)]
         .map(|(name, percent)| format!("{name} = {}", draw.chance(percent)));
-    let quota = has_quota.then(|| format!("quota_bytes = {}", draw.between(25_000, 28_000)));
+    let quota = has_quota.then(|| format!("quota_bytes = {}", draw.between(22_000, 24_000)));
     times.into_iter().chain(flags).chain(quota).collect()
 }

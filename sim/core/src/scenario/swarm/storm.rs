@@ -6,7 +6,7 @@ use detcd_world::seed::Seed;
 
 use super::{
     Election, scaled,
-    settings::{LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions},
+    settings::{CHECKPOINT_SIZES, LOG_TAILS, USUAL_TIMEOUTS, limits, member_options, retransmissions},
 };
 
 /// Faults that end a leader's term. A storm picks one of them, and injects it once every two election timeouts.
@@ -34,7 +34,7 @@ pub fn draw(seed: u64) -> String {
         let times = format!("every_ms = {every_ms}, duration_ms = [{}, {}]", ms / 10, ms / 2);
         format!("  {{ name = '{name}', {fault}, on = '{on}', {times}, keep_quorum = false }},")
     };
-    let options = member_options(&mut draw, false);
+    let options = member_options(&mut draw, false, &CHECKPOINT_SIZES);
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * ms),
         format!(

@@ -17,18 +17,18 @@ use super::{Known, Mix, WorkloadOptions, edges, keys_end};
 
 /// One value in this many is long.
 const LONG_VALUES: u64 = 12;
+/// The most bytes of long values in one request. Members reject a request of more than 1.5 MiB, and the model does not.
+const REQUEST_BYTES_MAX: usize = 1_500_000;
 /// The share of requests that name no key, and of transactions that put a key twice. Stores reject them.
 const INVALID_PERCENT: u64 = 2;
 /// The most compares in a transaction, and the most operations in one of its branches.
 const TXN_OPERATIONS: u64 = 3;
-/// A compaction leaves up to this many revisions.
-const KEPT_REVISIONS: u64 = 200;
 /// The TTLs of leases, in seconds. Most runs see leases expire.
 const LEASE_TTLS: [i64; 4] = [1, 2, 3, 5];
 
 /// Generates one random request. `name` is unique, and marks the values that the request writes.
 pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: &Known) -> Request {
-    let mut drawing = Drawing { draw: seed.draws(), name, options, known, values: 0 };
+    let mut drawing = Drawing { draw: seed.draws(), name, options, known, values: 0, bytes_left: REQUEST_BYTES_MAX };
     if let Some(request) = drawing.disarming() {
         return Request::Maintenance(request);
     }
@@ -81,7 +81,7 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         Kind::Lease => drawing.lease_request(),
         Kind::Compact => {
             // The chosen revision may already be compacted, or may not exist yet.
-            let kept = drawing.draw.below(KEPT_REVISIONS) as i64 - 2;
+            let kept = drawing.draw.below(options.kept_revisions_max) as i64 - 2;
             Request::Compact(Compact { revision: (known.revision - kept).max(0), physical: false })
         }
         Kind::Concurrency => drawing.concurrency(),
@@ -117,6 +117,8 @@ struct Drawing<'a> {
     known: &'a Known,
     /// The number of values generated for this request so far. It is used to make each value unique.
     values: u64,
+    /// The bytes that further values of this request may have.
+    bytes_left: usize,
 }
 
 impl Drawing<'_> {
@@ -152,7 +154,8 @@ impl Drawing<'_> {
         self.values += 1;
         let mut value = format!("{}.{}", self.name, self.values);
         if self.draw.below(LONG_VALUES) == 0 {
-            let length = self.draw.below(self.options.value_bytes_max + 1) as usize;
+            let length = self.bytes_left.min(self.draw.below(self.options.value_bytes_max + 1) as usize);
+            self.bytes_left -= length;
             value.extend(std::iter::repeat_n('x', length.saturating_sub(value.len())));
         }
         value.into()
@@ -161,7 +164,8 @@ impl Drawing<'_> {
     /// Guesses the key's current value. The guess is usually the last value that any client has seen, and sometimes
     /// `None`. It is often wrong, so that many compares fail.
     fn guess(&mut self, key: &Text) -> Option<Text> {
-        let known = self.known.values.get(key).cloned();
+        let known = self.known.values.get(key).filter(|value| value.len() <= self.bytes_left).cloned();
+        self.bytes_left -= known.as_ref().map_or(0, |value| value.len());
         if self.draw.below(8) == 0 { None } else { known }
     }
 
@@ -198,7 +202,7 @@ impl Drawing<'_> {
         let revision = match self.draw.below(16) {
             0 => 1 + self.draw.below(newest as u64) as i64,
             // The revision is a recent one, because earlier revisions may be compacted.
-            1..3 => (newest - self.draw.below(KEPT_REVISIONS / 4) as i64).max(1),
+            1..3 => (newest - self.draw.below(self.options.kept_revisions_max / 4) as i64).max(1),
             3 => newest + 1 + self.draw.below(4) as i64,
             _ => 0,
         };

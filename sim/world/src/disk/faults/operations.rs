@@ -85,10 +85,10 @@ impl SimDisk {
         })
     }
 
-    /// Slows down all syncs that are called from now on, by multiplying their duration by `factor` and adding `extra`.
-    /// Several faults add up.
-    pub fn slow_sync(&self, factor: u32, extra: Duration) -> FaultId {
-        self.add(|state| state.faults.add_slow_sync(factor, extra))
+    /// Slows down the syncs of these paths that are called from now on, by multiplying their duration by `factor` and
+    /// adding `extra`. Several faults add up.
+    pub fn slow_sync(&self, factor: u32, extra: Duration, paths: Paths) -> FaultId {
+        self.add(|state| state.faults.add_slow_sync(factor, extra, paths))
     }
 
     /// Returns the time at which the last operation in flight takes effect.

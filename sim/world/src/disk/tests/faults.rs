@@ -325,7 +325,9 @@ fn overlapping_faults_are_removed_and_counted_separately() {
         let writes = test.disk.fail_io(IoKind::Write, FaultSpan::Until(until), Paths::all());
         let again = test.disk.fail_io(IoKind::Write, FaultSpan::Until(until), Paths::all());
         let syncs = test.disk.fail_io(IoKind::Sync, FaultSpan::Until(until), Paths::all());
-        let (slow, slower) = (test.disk.slow_sync(1, ms(100)), test.disk.slow_sync(1, ms(1_000)));
+        let slow = test.disk.slow_sync(1, ms(100), Paths::all());
+        let slower = test.disk.slow_sync(1, ms(1_000), Paths::under("/d"));
+        let elsewhere = test.disk.slow_sync(1, ms(1_000), Paths::under("/e"));
         let (wide, narrow) = (test.disk.limit_capacity(8 * BLOCK), test.disk.limit_capacity(BLOCK));
         assert!(file.write_at(0, vec![1]).await.is_err() && file.sync().await.is_err());
         assert_eq!(test.disk.remove_fault(writes), 1);
@@ -342,6 +344,7 @@ fn overlapping_faults_are_removed_and_counted_separately() {
         file.sync().await.unwrap();
         let took = test.time.now() - started;
         assert!(took >= ms(100) && took < ms(900), "{took:?}");
+        assert_eq!(test.disk.remove_fault(elsewhere), 0);
         assert_eq!((test.disk.remove_fault(slow), test.disk.remove_fault(slow)), (3, 0));
     });
 }

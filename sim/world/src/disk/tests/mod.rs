@@ -105,7 +105,7 @@ fn operations_take_exactly_their_time() {
             "operations of one file take effect one at a time"
         );
         first.await.unwrap();
-        disk.slow_sync(3, Duration::from_micros(500));
+        disk.slow_sync(3, Duration::from_micros(500), Paths::all());
         let started = time.now();
         file.sync().await.unwrap();
         let took = time.now() - started;
@@ -380,7 +380,7 @@ fn torture(seed: u64) -> u64 {
                     0 => test.disk.stall(test.time.now() + Duration::from_micros(rng.next_u64() % 9_000)),
                     1 => {
                         test.disk.remove_fault(slow);
-                        slow = test.disk.slow_sync(1 + (rng.next_u64() % 3) as u32, Duration::ZERO);
+                        slow = test.disk.slow_sync(1 + (rng.next_u64() % 3) as u32, Duration::ZERO, Paths::all());
                     }
                     _ => {}
                 }

@@ -1,4 +1,4 @@
-//! Tests with a member that makes no checkpoint after one has failed.
+//! Tests with a member that makes no checkpoint after one has failed, or that keeps an outdated one.
 use detcd_history::node::{Digest, Index, NodeEvent, RequestId, Revision};
 
 use super::story::{Story, TERM};
@@ -16,4 +16,18 @@ fn a_checkpoint_that_has_failed_is_made_once_the_fault_is_over() {
     applies_later(failed.clone()).breaks("checkpoints", "a complete checkpoint");
     applies_later(completes(failed.clone())).holds("checkpoints");
     completes(applies_later(failed.healthy([1, 3]))).holds("checkpoints");
+}
+
+#[test]
+fn a_checkpoint_does_not_replace_a_newer_snapshot() {
+    let installed = NodeEvent::SnapshotInstalled {
+        index: Index(5),
+        term: TERM,
+        revision: Revision(1),
+        digest: Digest(0),
+        members: Box::default(),
+    };
+    let overtaken = Story::of_quiet_voters(3).at(2, NodeEvent::CheckpointStarted { index: Index(4) }).at(2, installed);
+    overtaken.clone().at(2, NodeEvent::CheckpointDone { index: Index(5) }).holds("checkpoints");
+    overtaken.at(2, NodeEvent::CheckpointDone { index: Index(4) }).breaks("checkpoints", "it to be dropped");
 }

@@ -33,6 +33,17 @@ fn an_operator_learns_the_outcome() {
 }
 
 #[test]
+fn a_request_after_an_unplanned_fault_is_no_planned_change() {
+    let ends = Event::Fault { fault: "a fault".into(), on: false, is_harmless: false };
+    let call = Event::OperatorCall { change: 1, node: node(2), what: OperatorRequest::Remove { member: 2 } };
+    let outcome = Err(OperatorError { definite: true, why: "etcdserver: unhealthy cluster".into() });
+    let connected = Story::of_quiet_voters(3).writes(2, 1, success());
+    let planned =
+        fault(connected).then(Event::AskedToStop { node: node(1) }).writes(2, 1, success()).then(ends.clone());
+    fault(planned).then(ends).then(call).then(Event::OperatorReturn { change: 1, outcome }).holds(PLANNED);
+}
+
+#[test]
 fn a_member_that_stops_sends_its_clients_elsewhere() {
     let outcome = Outcome::Unknown("Unknown: etcdserver: server stopped".into());
     Story::default().writes(1, 1, outcome).breaks("answers", "the code Unavailable");
