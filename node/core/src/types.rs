@@ -54,12 +54,13 @@ number! {
     Millis(u64);
 }
 
-/// The id of a member. It is printed in hexadecimal, as in etcd. No member has the id 0.
+/// The id of a member. It is printed in hexadecimal, as in etcd. No member has the id 0. In an alarm, 0 stands for
+/// the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MemberId(pub u64);
 
 impl MemberId {
-    /// Reads a number of raft-rs, of etcd's files or of its messages, where 0 stands for "no member".
+    /// Converts an id from raft-rs or from etcd's files and messages, where 0 means no member.
     pub fn unless_zero(number: u64) -> Option<MemberId> {
         (number != 0).then_some(MemberId(number))
     }
@@ -88,6 +89,7 @@ impl Image for MemberId {
         bytes.number().map(MemberId)
     }
 
+    /// `None` is saved as 0, so `Some(MemberId(0))` is loaded as `None`.
     fn save_optional(member: Option<&MemberId>, out: &mut Writer<'_>) {
         out.number(MemberId::or_zero(member.copied()));
     }

@@ -136,6 +136,7 @@ async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError
     let (run, start) = (peer.incoming.run.lock().clone(), clock.now());
     let (mut seen, mut still, mut last_moved) = (0, Duration::ZERO, start);
     loop {
+        let last_look = clock.now();
         clock.sleep(LOOK).await;
         if peer.incoming.has_restarted(run.as_deref(), start) {
             return SendError::Restarted;
@@ -143,7 +144,9 @@ async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError
         let now = moved.load(Relaxed);
         still = if now == seen { still + LOOK } else { Duration::ZERO };
         if now != seen {
-            (seen, last_moved) = (now, clock.now());
+            seen = now;
+            // The data may have moved right after the last look, and the peer may have reconnected since.
+            last_moved = last_look;
         }
         let is_whole = seen == ALL && !peer.incoming.is_newer(last_moved);
         let limits = &context.handle.limits;

@@ -2,6 +2,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    path::Path,
     time::Duration,
 };
 
@@ -9,6 +10,7 @@ use detcd_history::{NodeNumber, Text};
 use detcd_world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed};
 use parking_lot::Mutex;
 
+use super::disk::LOG;
 use crate::{
     monitor::{recorder::Recorder, target::Order},
     programs::{Guest, calls::Interceptor},
@@ -195,6 +197,20 @@ impl Injection<'_> {
             time.sleep_until(at.min(time.now() + LOOK)).await;
         }
         time.sleep_until(at).await;
+    }
+
+    /// Waits until the target's member has created its data directory and its log, or at most until the fault ends.
+    /// Returns whether it has.
+    pub(super) async fn wait_for_data(&self) -> bool {
+        let disk = self.context.disk(self.target());
+        let has_log = || disk.names(Path::new(LOG)).is_ok_and(|names| names.iter().any(|name| name.ends_with(".wal")));
+        while disk.contents(Path::new("/data/member/directory.json")).is_err() || !has_log() {
+            if self.time_left().is_zero() {
+                return false;
+            }
+            self.context.wait_before_retry().await;
+        }
+        true
     }
 
     pub(crate) fn is_told_to_end(&self) -> bool {

@@ -194,6 +194,10 @@ impl Fault for DiskRollback {
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
+        // A copy from before the member has joined would be an empty disk, which is the fault `reprovision`.
+        if !injection.wait_for_data().await {
+            return 0;
+        }
         let image = disk.image();
         if self.restarts {
             cluster.kill(target, injection.seed);

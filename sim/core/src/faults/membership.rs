@@ -1,5 +1,5 @@
 //! Changes of the membership and of the leader, as an operator makes them while other faults are active.
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use detcd_history::{Event, ExitKind, NodeNumber, OperatorRequest, Text};
 use detcd_world::addresses::{node_ip, peer_url};
@@ -323,6 +323,7 @@ impl Fault for UpdatePeerUrls {
         };
         let half = context.time.now() + injection.time_left() / 2;
         let is_added = context.reconfigure(update(&[&own, &second]), injection.order, half).await.is_some();
+        // Without data, a member finds itself in `--initial-cluster` only by its URL, so it cannot move yet.
         let moves = self.moves && is_added && injection.wait_for_data().await;
         if moves {
             injection.restart_at(&second);
@@ -377,20 +378,6 @@ fn second_peer_url(number: NodeNumber) -> String {
 }
 
 impl Injection<'_> {
-    /// Waits until the target's member has created its data directory, or at most until the fault ends. Returns whether
-    /// it has. An operator cannot move a member to another URL before that, because without data the member finds
-    /// itself in `--initial-cluster` only by its URL.
-    async fn wait_for_data(&self) -> bool {
-        let (context, path) = (self.context, Path::new("/data/member/directory.json"));
-        while context.disk(self.target()).contents(path).is_err() {
-            if self.time_left().is_zero() {
-                return false;
-            }
-            context.wait_before_retry().await;
-        }
-        true
-    }
-
     /// Restarts the target's process, which then listens at this URL for its peers.
     fn restart_at(&self, peer_url: &str) {
         let (cluster, target) = (&self.context.cluster, self.target());

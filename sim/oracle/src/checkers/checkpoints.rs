@@ -6,7 +6,8 @@
 //! How it checks: once no fault has affected a member for [`SETTLED`] election timeouts and the pause after a failed
 //! checkpoint, it must have completed the checkpoint that it had begun before that time, or a later one. A restart or a
 //! snapshot from the leader also settles the matter. A checkpoint must never take the place of a newer snapshot from
-//! the leader, because the log that would close the gap is gone.
+//! the leader, because the log that would close the gap is gone. And a member must restart from its last checkpoint, or
+//! from a newer snapshot, unless a fault has damaged its disk.
 //!
 //! What it does not see: a member that never begins a checkpoint.
 use detcd_history::{Event, Nanos, NodeNumber, Stamped, node::NodeEvent};
@@ -16,7 +17,7 @@ use super::{
     shared::{
         finding::{CHECKED, Checker, Finding, NOTHING, Violation},
         healthy::{Healthy, SETTLED},
-        per_node::PerNode,
+        per_node::{PerMember, PerNode},
     },
 };
 
@@ -27,6 +28,14 @@ pub struct Checkpoints {
     began_at: PerNode<Option<Nanos>>,
     /// The index of the last snapshot that each process has installed.
     installed: PerNode<u64>,
+    disks: PerMember<Disk>,
+}
+
+#[derive(Default)]
+struct Disk {
+    /// The index of the last checkpoint that the member has reported as durable.
+    checkpoint: u64,
+    was_tampered_with: bool,
 }
 
 impl Checkpoints {
@@ -37,6 +46,7 @@ impl Checkpoints {
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             began_at: PerNode::default(),
             installed: PerNode::default(),
+            disks: PerMember::default(),
         }
     }
 
@@ -48,6 +58,18 @@ impl Checkpoints {
             return Violation::new(subject, expected, "it has replaced that snapshot").at_index(index).report();
         }
         Ok(self.began_at[node].take().map_or(NOTHING, |_| CHECKED))
+    }
+
+    fn check_start(&self, node: NodeNumber, applied: u64) -> Finding {
+        let Disk { checkpoint, was_tampered_with } = self.disks[node];
+        if was_tampered_with || checkpoint == 0 {
+            return Ok(NOTHING);
+        }
+        if applied >= checkpoint {
+            return Ok(CHECKED);
+        }
+        let expected = format!("its checkpoint at index {checkpoint}");
+        Violation::new(format!("the start of {node}"), expected, format!("a snapshot at index {applied}")).report()
     }
 
     fn check(&self, node: NodeNumber, now: Nanos) -> Finding {
@@ -67,14 +89,23 @@ impl Checker for Checkpoints {
     fn observe(&mut self, event: &Stamped) -> Finding {
         self.healthy.observe(event);
         match event.event {
-            Event::Started { node, .. } => {
+            Event::Started { node, member } => {
+                self.disks.started(node, member);
                 self.began_at[node] = None;
                 self.installed[node] = 0;
             }
             Event::Node { node, event: NodeEvent::CheckpointStarted { .. } } => {
                 self.began_at[node].get_or_insert(event.at);
             }
-            Event::Node { node, event: NodeEvent::CheckpointDone { index } } => return self.complete(node, index.0),
+            Event::Tampered { node, .. } => self.disks[node].was_tampered_with = true,
+            Event::Node { node, event: NodeEvent::Repairing { .. } } => self.disks[node].checkpoint = 0,
+            Event::Node { node, event: NodeEvent::Recovered { applied, .. } } => {
+                return self.check_start(node, applied.0);
+            }
+            Event::Node { node, event: NodeEvent::CheckpointDone { index } } => {
+                self.disks[node].checkpoint = index.0;
+                return self.complete(node, index.0);
+            }
             Event::Node { node, event: NodeEvent::SnapshotInstalled { index, .. } } => {
                 self.installed[node] = index.0;
                 return self.complete(node, index.0);

@@ -29,21 +29,22 @@ use super::{
 };
 
 /// For this many election timeouts, a member may keep sending messages or snapshots that do not arrive.
-const FAILING: u64 = 3;
+const FAILING_ELECTION_TIMEOUTS: u64 = 3;
 /// The number of messages in a row that may be lost. A connection that carries only single requests is closed when it
 /// is idle, and the sender notices that only when a request fails.
 const LOST_MAX: u64 = 3;
 
 /// The sender of a snapshot may need this much longer than its timeout to give up, because it looks at its transfer
 /// only twice a second.
-const LOOK_NS: u64 = 1_000_000_000;
+const GIVE_UP_SLACK_NS: u64 = 1_000_000_000;
 
 pub struct Connections {
     failing_ns: u64,
     /// The time after a fault in which silent connections and snapshot transfers are given up and replaced.
     settling_ns: u64,
     active_trials: u64,
-    /// The time at which each pair of nodes was last kept apart. A pair that is kept apart now is missing.
+    /// The time from which nothing disturbs each pair of nodes. It is in the future while a lost segment delays the
+    /// pair. A pair that a fault keeps apart is missing.
     free_since: BTreeMap<[NodeNumber; 2], Nanos>,
     processes: PerNode<Process>,
     /// The URL at which each node listens, if it has ever moved.
@@ -111,7 +112,7 @@ impl Connections {
     pub fn new(config: &CheckerConfig) -> Connections {
         let stall_ms = config.limits.snapshot_stall_timeout_ms + config.election_ms;
         Connections {
-            failing_ns: FAILING * config.election_ms * 1_000_000,
+            failing_ns: FAILING_ELECTION_TIMEOUTS * config.election_ms * 1_000_000,
             settling_ns: config.reconnection_ms().max(stall_ms) * 1_000_000,
             active_trials: 0,
             free_since: BTreeMap::new(),
@@ -145,9 +146,10 @@ impl Connections {
         let mut counts = NOTHING;
         for (peer, process) in self.processes.iter() {
             let Some(since) = self.linked_since(now, [node, peer]) else { continue };
+            // `since` includes the settling time, so such a transfer has begun before the last disturbance.
             let is_interrupted = |began_at: &&Nanos| began_at.0 + self.settling_ns <= since.0;
             if let Some(began_at) = self.processes[node].transfers.get(&process.id).filter(is_interrupted)
-                && now.0 > since.0 + LOOK_NS
+                && now.0 > since.0 + GIVE_UP_SLACK_NS
             {
                 let subject = format!("the snapshot that {node} has begun to send to {peer} at {began_at}");
                 return Violation::new(subject, "it to arrive or to be given up", "it is still on its way").report();
@@ -200,6 +202,7 @@ impl Connections {
         *unheard = if unheard.0 < since { (now, 1) } else { (unheard.0, unheard.1 + 1) };
         let (first_at, count) = *unheard;
         let has_way = || self.can_dial(node, peer) || self.can_dial(peer, node);
+        // The count includes the message that was just sent.
         if count <= LOST_MAX + 1 || now.0 <= first_at.0 + self.failing_ns || !has_way() {
             return Ok(NOTHING);
         }

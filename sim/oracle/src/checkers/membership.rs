@@ -9,11 +9,11 @@
 //!   saying that it was removed has really been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A
 //!   leader transfer is acknowledged only if the target became leader.
-//! - A change that was definitely rejected never takes effect. Nor has it left the member that proposed it, unless it
-//!   was applied and found invalid.
+//! - A change that was definitely rejected never takes effect. It must not have left its member either, unless it was
+//!   applied and found invalid.
 //!
-//! What it does not see: which request a promotion belongs to that a member has forwarded to the leader, if there are
-//! several requests to promote that learner whose outcome is open.
+//! What it does not see: the outcome of a forwarded promotion, if several requests to promote the same learner are
+//! open, or if the leader accepts the promotion only after the operator has got an error.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
@@ -58,7 +58,7 @@ struct Outcomes {
     /// Maps each request to promote a learner to the learner's id, until the request has a definite outcome. A
     /// forwarded promotion reaches the leader without the number of its request.
     promotions: BTreeMap<u64, u64>,
-    /// The ids of the requests that have left their members.
+    /// The request ids in the log of the changes that have left their members.
     passed_on: BTreeSet<u64>,
     /// Maps a log index to the number of the operator's request in that entry, and to the entry's request id.
     entries: BTreeMap<u64, (u64, u64)>,

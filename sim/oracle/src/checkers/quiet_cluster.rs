@@ -173,7 +173,10 @@ impl QuietCluster {
                 self.running[*node] = None;
             }
             Event::Delayed { until, .. } => return Some(*until),
-            Event::OperatorCall { .. } | Event::OperatorReturn { .. } | Event::Tampered { .. } => {}
+            Event::OperatorCall { .. }
+            | Event::OperatorReturn { .. }
+            | Event::Tampered { .. }
+            | Event::Linked { .. } => {}
             Event::Node { event: NodeEvent::ConfChangeApplied { .. } | NodeEvent::Recovered { .. }, .. } => {}
             Event::Node { node, event: NodeEvent::RoleChanged { role: Role::Leader, .. } } => {
                 self.leader = Some(*node);

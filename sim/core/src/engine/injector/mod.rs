@@ -253,6 +253,10 @@ impl Injector {
                 cluster.restart(number);
             }
         }
+        if self.membership_order.is_some() {
+            // The operator is about to list the members. That is not recorded, so this ends the cluster's quiet time.
+            context.record_links();
+        }
         if let Some(order) = self.membership_order.filter(|_| state.lock().early_ends.is_some()) {
             context.remove_strangers(order).await;
         }

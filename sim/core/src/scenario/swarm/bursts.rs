@@ -55,9 +55,8 @@ pub fn quiet(seed: u64) -> String {
     let load_ms = 200;
     let cycle_ms = 28 * election.0;
     let bursts = 6;
-    let starts = (1..bursts).map(|burst| burst * cycle_ms + load_ms - draw.between(0, 12)).collect::<Vec<_>>();
-    let fault = scaled(draw.one_of(&LOSING), election);
-    let on = draw.one_of(&["leader", "leader", "follower"]);
+    let ends = Vec::from_iter((1..bursts).map(|burst| burst * cycle_ms + load_ms));
+    let faults = if draw.chance(25) { replaced_tails(&ends) } else { lost_messages(&mut draw, &ends) };
     let lines = [
         frame(&mut draw, election, bursts * cycle_ms, &[2, 3, 3, 3, 4, 5], false),
         format!(
@@ -65,10 +64,29 @@ pub fn quiet(seed: u64) -> String {
              mix = {{ lease = 0, txn = 30 }} }}",
             cycle_ms - load_ms
         ),
-        fault_list(&[format!("{fault}, on = '{on}', at_ms = {starts:?}, duration_ms = [15, 40], keep_quorum = false")]),
+        scaled(&fault_list(&faults), election),
         "expect = { acknowledged_min = 100, under_fault_min = 0 }\n".into(),
     ];
     lines.join("\n")
+}
+
+/// Returns a fault that strikes just before each burst ends. `ends` are the times at which the bursts end.
+fn lost_messages(draw: &mut Draw, ends: &[u64]) -> Vec<String> {
+    let starts = Vec::from_iter(ends.iter().map(|end| end - draw.between(0, 12)));
+    let fault = draw.one_of(&LOSING);
+    let on = draw.one_of(&["leader", "leader", "follower"]);
+    vec![format!("{fault}, on = '{on}', at_ms = {starts:?}, duration_ms = [15, 40], keep_quorum = false")]
+}
+
+/// Returns faults that leave a leader with many uncommitted entries, which the next leader replaces with few. All
+/// members then restart, before further entries can cover up what is left of the old ones.
+fn replaced_tails(ends: &[u64]) -> Vec<String> {
+    let cuts = Vec::from_iter(ends.iter().map(|end| end - 50));
+    let restarts = Vec::from_iter(ends.iter().map(|end| end + 1_200));
+    vec![
+        format!("kind = 'partition', on = 'leader', at_ms = {cuts:?}, duration_ms = 4E, keep_quorum = false"),
+        format!("kind = 'kill', on = 'all', at_ms = {restarts:?}, duration_ms = 10, keep_quorum = false"),
+    ]
 }
 
 /// Generates the scenario lines for the run's duration, the cluster and the network. The cluster size is picked from

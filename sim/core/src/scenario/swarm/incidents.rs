@@ -113,8 +113,22 @@ const FOR_LEARNERS: &[&str] = &[
     "+9E kind = 'power_loss', on = 'learner', duration_ms = [10, 2E]",
 ];
 
+/// What a learner must not count for.
+const BESIDE_LEARNERS: &[&str] = &[
+    "+2E kind = 'refused_removal', on = 'any', duration_ms = 11E",
+    "+2E kind = 'partition', shape = 'halves', on = 'leader', duration_ms = [3E, 8E]",
+];
+/// A restart shows what an error has left on the disk.
+const RESTART: &[&str] = &["+4.1E kind = 'kill', on = 'all', duration_ms = 10"];
+
 /// Procedures of several steps, one of which fails.
-const PROCEDURES: [Incident; 22] = [
+const PROCEDURES: [Incident; 24] = [
+    (
+        5,
+        "kind = 'one_io_error', io = 'entry', files = 'snapshots', after = [1, 3], on = 'all', duration_ms = 4E",
+        RESTART,
+    ),
+    (20, "kind = 'add_member', as = 'learner', on = 'spare', duration_ms = 20E", BESIDE_LEARNERS),
     (
         9,
         "kind = 'slow_fsync', files = 'snapshots', extra_ms = [4E, 6E], on = 'n2', duration_ms = 2E",

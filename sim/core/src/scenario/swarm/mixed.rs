@@ -15,16 +15,16 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let mut draw = draws("cluster");
     let nodes = draw.one_of(theme.map_or(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7], |theme| theme.nodes));
     let spares = theme.map_or_else(|| draw.between(0, 2), |theme| theme.spares).min(7 - nodes);
+    let own_limits = theme.and_then(|theme| theme.limits);
     // In a "quick" scenario everything is fast except the heartbeats. A task that misses a wake-up then waits for the
     // next heartbeat, which exceeds the latency bound and so reveals the bug.
-    let own_limits = theme.and_then(|theme| theme.limits);
     let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 }) && own_limits.is_none();
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
     let run_ms = draw.between(40, 80) * election.0;
     let users = Users::draw(&mut draws("users"), is_quick);
     let value_bytes = theme.and_then(|theme| theme.value_bytes);
     let has_quota = users.count == 0 && value_bytes.is_none() && draw.chance(14);
-    // These values fill the quota between two compactions.
+    // With a quota, values of 1,000 bytes fill it between two compactions.
     let value_bytes = value_bytes.or(has_quota.then_some(1_000));
     let log_tail_bytes = draw.one_of(theme.map_or(&LOG_TAILS, |theme| theme.log_tails));
     let small_percent = if is_quick || own_limits.is_some() { 0 } else { draw.one_of(&[15, 30, 30, 90]) };
@@ -47,7 +47,10 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     }
     let options = member_options(&mut draws("files"), is_quick, &CHECKPOINT_SIZES);
     let timeouts = scaled(USUAL_TIMEOUTS, election);
-    let fixed_limits = own_limits.into_iter().fold(timeouts, |timeouts, own| format!("{timeouts}, {own}"));
+    let fixed_limits = match own_limits {
+        Some(own) => format!("{timeouts}, {own}"),
+        None => timeouts,
+    };
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
         format!("recovers = '{}'", if nodes >= 3 && draw.chance(50) { "quorum" } else { "all" }),
@@ -77,10 +80,10 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
 
 /// Picks the options of Raft. A rare value comes only with the faults that test it.
 fn raft_options(draw: &mut Draw, faults: &[String]) -> String {
-    let count = |kinds: &[&str]| faults.iter().filter(|fault| kinds.iter().any(|kind| fault.contains(kind))).count();
-    let isolates = count(&["'partition'", "'flapping'", "'pause'"]) > 0;
+    let has_any = |kinds: &[&str]| faults.iter().any(|fault| kinds.iter().any(|kind| fault.contains(kind)));
+    let isolates = has_any(&["'partition'", "'flapping'", "'pause'"]);
     let pre_vote = !(isolates && draw.chance(20));
-    let adds_learners = count(&["'add_member'", "'add_without_start'", "'replace_member'", "'rival_operators'"]) > 0;
+    let adds_learners = has_any(&["'add_member'", "'add_without_start'", "'replace_member'"]);
     let learners_max = if adds_learners && draw.chance(50) { 2 } else { 1 };
     format!("pre_vote = {pre_vote}, learners_max = {learners_max}, vary_flags = {}", draw.chance(40))
 }

@@ -1,5 +1,6 @@
 //! Code that several checkers share.
 pub mod clocks;
+pub mod config;
 pub mod expected_tables;
 pub mod finding;
 pub mod healthy;

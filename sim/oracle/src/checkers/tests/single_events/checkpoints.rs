@@ -1,7 +1,10 @@
 //! Tests with a member that makes no checkpoint after one has failed, or that keeps an outdated one.
-use detcd_history::node::{Digest, Index, NodeEvent, RequestId, Revision};
+use detcd_history::{
+    Event,
+    node::{Digest, Index, NodeEvent, RequestId, Revision},
+};
 
-use super::story::{Story, TERM};
+use super::story::{Story, TERM, node};
 
 #[test]
 fn a_checkpoint_that_has_failed_is_made_once_the_fault_is_over() {
@@ -30,4 +33,27 @@ fn a_checkpoint_does_not_replace_a_newer_snapshot() {
     let overtaken = Story::of_quiet_voters(3).at(2, NodeEvent::CheckpointStarted { index: Index(4) }).at(2, installed);
     overtaken.clone().at(2, NodeEvent::CheckpointDone { index: Index(5) }).holds("checkpoints");
     overtaken.at(2, NodeEvent::CheckpointDone { index: Index(4) }).breaks("checkpoints", "it to be dropped");
+}
+
+#[test]
+fn a_member_restarts_from_its_last_checkpoint() {
+    let restarts_at = |index| {
+        let index = Index(index);
+        let recovered = NodeEvent::Recovered {
+            term: TERM,
+            vote: None,
+            commit: index,
+            before: index,
+            last: index,
+            entries: Box::default(),
+            applied: index,
+            revision: Revision(1),
+            digest: Digest(0),
+            members: Box::default(),
+        };
+        let done = Story::of_quiet_voters(3).at(2, NodeEvent::CheckpointDone { index: Index(5) });
+        done.then(Event::Started { node: node(2), member: 2 }).at(2, recovered)
+    };
+    restarts_at(5).holds("checkpoints");
+    restarts_at(4).breaks("checkpoints", "its checkpoint at index 5");
 }

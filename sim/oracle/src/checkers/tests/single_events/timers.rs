@@ -1,7 +1,7 @@
 //! Tests with members whose timers run out too early, too late or never. An election timeout has 10 ticks, and the
 //! request timeout 145.
 use detcd_history::{
-    Awaited, Event, Outcome,
+    Awaited, Event, NO_ANSWER, Outcome,
     node::{Index, MemberId, MessageKind, NodeEvent, PersistId},
 };
 
@@ -82,4 +82,11 @@ fn ticks_are_not_made_up_for() {
     let resumes = |ticks| (0..ticks).fold(Story::of_voters(3).ticks(2, 5).after_ms(900), |story, _| story.tick(2));
     resumes(4).holds(TIMERS);
     resumes(5).breaks(TIMERS, "one tick in each heartbeat interval");
+}
+
+#[test]
+fn a_member_that_has_just_started_answers_in_time() {
+    let started = Story::of_quiet_voters(3).then(Event::Started { node: node(2), member: 2 });
+    let serves = started.at(2, NodeEvent::Serving).after_ms(1);
+    serves.writes(2, 60_000, Outcome::Unknown(NO_ANSWER.into())).breaks("bounded_latency", "an answer or an error");
 }
