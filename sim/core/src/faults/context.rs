@@ -10,13 +10,14 @@ use detcd_history::{NodeNumber, Text};
 use detcd_world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed};
 use parking_lot::Mutex;
 
-use super::disk::LOG;
 use crate::{
     monitor::{recorder::Recorder, target::Order},
     programs::{Guest, calls::Interceptor},
     workload::Operator,
 };
 
+/// The directory of a member's WAL.
+pub const LOG: &str = "/data/member/wal";
 /// The interval at which a fault checks whether it was told to end.
 const LOOK: Duration = Duration::from_millis(5);
 

@@ -7,8 +7,8 @@ use tonic::async_trait;
 
 use super::{
     Fault, FaultFields, Injection, Properties, Targets,
-    context::Context,
-    disk::{ALL_FILES, Directory, Files, LOG, visit_directory},
+    context::{Context, LOG},
+    disk::{ALL_FILES, Directory, Files, visit_directory},
     reconfigure::Arrival,
 };
 use crate::{

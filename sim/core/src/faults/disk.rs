@@ -3,7 +3,7 @@ use detcd_history::ExitKind;
 use detcd_world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 use tonic::async_trait;
 
-use super::{Effect, Fault, FaultFields, Injection, Properties, effect::millis};
+use super::{Effect, Fault, FaultFields, Injection, Properties, context::LOG, effect::millis};
 use crate::{
     fields::Span,
     programs::{Guest, disk::matches_path},
@@ -35,7 +35,6 @@ pub struct Files {
 
 pub type Directory = &'static str;
 
-pub const LOG: Directory = "/data/member/wal";
 /// The directory of checkpoints and of snapshots that a leader has sent.
 const SNAPSHOTS: Directory = "/data/member/snap";
 pub const ALL_FILES: Directory = "/";
@@ -104,7 +103,8 @@ impl Fault for SlowFsync {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "If true, no write and no fsync completes until the fault ends.";
+        let doc =
+            "If true, no write and no fsync completes until the fault ends. You cannot combine this with `files`.";
         fields.flag("stalled", doc, &mut self.stalled);
         let doc = "Each fsync takes this much longer. You cannot combine this with `stalled = true`.";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);

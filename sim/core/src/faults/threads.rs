@@ -21,7 +21,8 @@ impl Fault for SlowThreads {
 
     fn description(&self) -> &'static str {
         "The member's background threads are short of CPU time, so large writes and large reads take longer. Its main \
-         thread runs as usual."
+         thread runs as usual. The default load has no large calls, so lower `cluster.limits.step_work_max` or \
+         `cluster.limits.inline_range_keys_max`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -416,6 +416,9 @@ impl Scenario {
     }
 }
 
+/// The highest `cluster.turn_us_mean` for exact bounds. The time of a turn is random, so it must be negligible.
+const EXACT_TURN_US_MAX: u32 = 50;
+
 impl Scenario {
     /// Rejects the trials that authentication would deny. The others have clusters of their own.
     fn check_trials(&self, fields: &mut Fields) {
@@ -431,20 +434,26 @@ impl Scenario {
             return;
         }
         let is_constant = |link: Link| link.latency_us_min == link.latency_us_mean && link.loss_ppm == 0;
-        let Scenario { network, disk, .. } = self;
-        if !is_constant(network.nodes) || !is_constant(network.clients) || disk.sync_us_min != disk.sync_us_mean {
-            let expected = "bounds.exact needs constant delays; expected latency_us_mean = latency_us_min, \
-                            sync_us_mean = sync_us_min, and no loss_percent";
-            fields.wrong("bounds", expected);
-        } else if 20 * u64::from(network.nodes.latency_us_min.max(disk.sync_us_min)) > 1_000 * self.cluster.heartbeat_ms
-        {
-            let expected = "bounds.exact needs rare heartbeats; expected a cluster.heartbeat_ms that is at least 20 \
-                            times as long as the latency between members, and as an fsync";
-            fields.wrong("bounds", expected);
+        let Scenario { cluster, network, disk, .. } = self;
+        let heartbeat_ms_min = (20 * u64::from(network.nodes.latency_us_min.max(disk.sync_us_min))).div_ceil(1_000);
+        let needs = if !is_constant(network.nodes) || !is_constant(network.clients) {
+            "constant latencies; expected latency_us_mean = latency_us_min and no loss_percent in the table network"
+                .into()
+        } else if disk.sync_us_min != disk.sync_us_mean {
+            "a constant time for fsync; expected disk.sync_us_mean = disk.sync_us_min".into()
+        } else if cluster.turn_us_mean > EXACT_TURN_US_MAX {
+            format!("fast members; expected a cluster.turn_us_mean of at most {EXACT_TURN_US_MAX}")
+        } else if cluster.heartbeat_ms < heartbeat_ms_min {
+            format!(
+                "rare heartbeats; expected a cluster.heartbeat_ms of at least {heartbeat_ms_min}, which is 20 times \
+                 the latency between members, or the time of an fsync"
+            )
         } else if self.workload.users > 0 {
-            fields
-                .wrong("bounds", "bounds.exact does not count the round trips of permission checks; expected no users");
-        }
+            "calls without permission checks, whose round trips it does not count; expected no workload.users".into()
+        } else {
+            return;
+        };
+        fields.wrong("bounds", format!("exact = true needs {needs}"));
     }
 
     /// Reads the list `calls`. `machines` is the number of machines that calls may go to.

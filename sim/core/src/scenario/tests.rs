@@ -311,10 +311,13 @@ fn settings_under_which_a_correct_cluster_would_fail() {
         "workload.users = 1\nfaults = [{ kind = 'recovery_drill', at_ms = [9_000], duration_ms = 1 }]",
         "network = { latency_us_min = 6_000, latency_us_mean = 6_000 }\n\
          disk = { sync_us_min = 1, sync_us_mean = 1 }\nbounds.exact = true",
+        "cluster.turn_us_mean = 1_000\nnetwork = { latency_us_min = 9, latency_us_mean = 9 }\n\
+         disk = { sync_us_min = 1, sync_us_mean = 1 }\nbounds.exact = true",
     ];
     let errors = report(CLAIM, &texts, "");
+    assert!(errors.contains("exact = true needs fast members"), "{errors}");
     assert!(errors.contains("the trial recovery_drill does not log in"), "{errors}");
-    assert!(errors.contains("bounds.exact needs rare heartbeats"), "{errors}");
+    assert!(errors.contains("expected a cluster.heartbeat_ms of at least 120"), "{errors}");
 }
 
 #[test]

@@ -9,10 +9,10 @@
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
 //! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
 //!   had committed. Both must happen even if no further write arrives.
-//! - Within [`ENDED`] after a healthy member was removed, its process ends. After a fault or the exit of any process,
-//!   the peer read timeout is added to this limit. The member's peer streams may then be dead, so it may learn of its
-//!   removal only after they time out and it reconnects. A member that has applied nothing is not checked, because it
-//!   may still be asking its peers for the cluster's members.
+//! - Within [`ENDED`] after a healthy member was removed and some healthy member has applied that, its process ends.
+//!   After a fault or the exit of any process, the peer read timeout is added to this limit. The member's peer streams
+//!   may then be dead, so it may learn of its removal only after they time out and it reconnects. A member that has
+//!   applied nothing is not checked, because it may still be asking its peers for the cluster's members.
 //!
 //! What it does not see: how fast clients are served (see `bounded_latency`). While an operator changes the cluster, it
 //! checks only that removed members end.
@@ -98,6 +98,8 @@ struct Member {
     last: u64,
     committed: u64,
     applied: u64,
+    /// The index of the last conf change that the member has applied, and the time at which it did.
+    changed: (u64, Nanos),
 }
 
 impl Availability {
@@ -179,6 +181,7 @@ impl Availability {
         match event {
             NodeEvent::Appended { index, .. } => self.members[node].last = index.0,
             NodeEvent::Committed { index } => self.members[node].committed = index.0,
+            NodeEvent::ConfChangeApplied { index, .. } => self.members[node].changed = (index.0, at),
             _ => {}
         }
         match event {
@@ -292,13 +295,21 @@ impl Availability {
         Violation::new(format!("the leader {node}"), expected, got).report()
     }
 
+    /// Returns the time since which a healthy member has known the latest membership. Only such a member can tell
+    /// another one of its removal.
+    fn membership_known_since(&self) -> Option<Nanos> {
+        let knowing = self.members.iter().filter(|(_, member)| member.changed.0 >= self.latest_config.index());
+        knowing.filter_map(|(node, member)| Some(self.healthy.since_despite_changes(node)?.max(member.changed.1))).min()
+    }
+
     fn check_removed(&self, now: Nanos) -> Finding {
         let mut counts = NOTHING;
         for (node, member) in self.members.iter().filter(|(_, member)| member.is_running && member.applied > 0) {
             let Some(removed_at) = self.latest_config.removed_at(node) else { continue };
             let Some(since) = self.healthy.since_despite_changes(node) else { continue };
+            let Some(known_since) = self.membership_known_since() else { continue };
             let has_fresh_streams_at = Nanos(since.max(self.process_ended_at).0 + self.silence_ns);
-            if self.has_passed(ENDED, removed_at.max(has_fresh_streams_at), now) {
+            if self.has_passed(ENDED, known_since.max(has_fresh_streams_at), now) {
                 let expected = format!("its process to end, because it was removed at {removed_at}");
                 let got = format!("it runs, and has applied entry {}", member.applied);
                 return Violation::new(format!("{node}"), expected, got).report();

@@ -158,17 +158,16 @@ impl BoundedLatency {
                 if observes(request) {
                     self.observers.insert(*op);
                 }
-                if self.connected.get(client).is_none_or(|known| known.node != *node) {
-                    let connection = Connection { node: *node, first: *op, opened_at: event.at, is_established: false };
-                    self.connected.insert(*client, connection);
-                }
+                self.connect(*op, *node, event.at);
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
                 // A fault that has ended since the client's last answer may have reset its connection, too.
                 let unaffected_since = self.healthy.unaffected_since(*node);
                 let is_disconnected =
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
                 let is_settled = unaffected_since.is_some_and(|since| since.0 + self.settled_ns <= event.at.0);
-                if (is_settled && !is_disconnected || self.has_new_connection(*client, event.at)) && !request.waits() {
+                if (is_settled && !is_disconnected || self.has_new_connection(op.client(), event.at))
+                    && !request.waits()
+                {
                     self.unaffected_calls.insert(*op, (*node, event.at, has_one_timeout(request)));
                 }
                 let serves_since = self.healthy.serves_since(*node, &self.latest_config);
@@ -176,17 +175,16 @@ impl BoundedLatency {
                     && !asks_all_members(&self.replay.model, request)
                 {
                     let (op, client, node, request) = (*op, *client, *node, request.clone());
-                    let (called_at, measured_at) = (event.at, event.at);
                     self.calls.push_back(Call {
                         op,
                         client,
                         node,
                         needs_leader: !request.is_serializable() || token.is_some(),
                         request,
-                        called_at,
+                        called_at: event.at,
                         is_disconnected,
                         latency_ns: 0,
-                        measured_at,
+                        measured_at: event.at,
                     });
                 }
             }
@@ -220,6 +218,13 @@ impl BoundedLatency {
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    /// Notes a new connection, unless the client of this call already has one to the node.
+    fn connect(&mut self, op: OpId, node: NodeNumber, now: Nanos) {
+        if self.connected.get(&op.client()).is_none_or(|known| known.node != node) {
+            self.connected.insert(op.client(), Connection { node, first: op, opened_at: now, is_established: false });
+        }
     }
 
     /// Whether the client has connected to a process that was already serving, and no fault or lost packet has been in

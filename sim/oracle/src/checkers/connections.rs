@@ -152,7 +152,12 @@ impl Connections {
                 && now.0 > since.0 + GIVE_UP_SLACK_NS
             {
                 let subject = format!("the snapshot that {node} has begun to send to {peer} at {began_at}");
-                return Violation::new(subject, "it to arrive or to be given up", "it is still on its way").report();
+                return Violation::new(
+                    subject,
+                    "it to arrive or to be given up",
+                    "its sender still waits for the outcome",
+                )
+                .report();
             }
             if self.processes[node].streams.contains(&process.id) {
                 counts += CHECKED;

@@ -118,7 +118,7 @@ impl Timers {
             Awaited::Transfer => (0, self.request + REPORT_TICKS),
         };
         let (expected, got) = if ticks > most {
-            (format!("an answer or an error within {most} ticks"), format!("none after {ticks}"))
+            (format!("an answer or an error within {most} ticks, which is its timeout"), format!("none after {ticks}"))
         } else if has_timed_out && ticks < least {
             (format!("it to wait for {least} ticks"), format!("it times out after {ticks}"))
         } else {

@@ -153,11 +153,12 @@ impl Injector {
         if self.context.state.lock().is_told_to_end(&planned.id.to_string()) {
             return Some("it was told to end".into());
         }
+        let is_named_and_moving = matches!(planned.target, Target::Node(node) if is_moving(&node));
+        if moves_members && (is_named_and_moving || targets.iter().any(is_moving)) {
+            return Some("another fault was replacing or moving its target".into());
+        }
         if targets.is_empty() {
             return (guests.is_empty() && calls_of.is_none()).then(|| no_target(planned));
-        }
-        if moves_members && targets.iter().any(is_moving) {
-            return Some("another fault was replacing or moving its target".into());
         }
         let costs_quorum = planned.keep_quorum && !self.context.can_spare(&*planned.fault, targets, planned.order);
         costs_quorum.then(|| "no quorum would have remained".into())

@@ -61,6 +61,11 @@ impl LatestConfig {
         *until = if is_learner { Some(Nanos(u64::MAX)) } else { (*until).min(Some(event.at)) };
     }
 
+    /// The log index of the conf change that made this membership.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
     /// Yields the node on which each voter runs, or `None` for a voter that never started.
     pub fn voters(&self) -> impl ExactSizeIterator<Item = Option<NodeNumber>> {
         let node_of = |id: &u64| self.members.iter().find(|(_, member)| *member == id).map(|(node, _)| node);

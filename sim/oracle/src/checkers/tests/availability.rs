@@ -87,11 +87,10 @@ fn a_removed_member_that_goes_on_breaks_availability() {
             NodeEvent::ConfChangeApplied { index: Index(index), voters: voters(count), learners: vec![], valid: true };
         Event::Node { node: NodeNumber(1), event }
     };
-    let run = |ends: bool| {
+    let run = |ends: bool, healthy: &[NodeNumber]| {
         let mut events: Vec<_> =
             nodes.iter().map(|node| Event::Started { node: *node, member: node.0 as u64 }).collect();
-        let healthy =
-            Event::Healthy { nodes: nodes.clone().into(), unaffected: nodes.clone().into(), is_changing: true };
+        let healthy = Event::Healthy { nodes: healthy.into(), unaffected: healthy.into(), is_changing: true };
         let (term, request, revision, digest) = (Term(1), RequestId(0), Revision(1), Digest(0));
         let applied = NodeEvent::Applied { index: Index(4), term, request, revision, digest };
         events.extend([change(4, 4), Event::Node { node: NodeNumber(4), event: applied }, healthy, change(5, 3)]);
@@ -105,8 +104,12 @@ fn a_removed_member_that_goes_on_breaks_availability() {
         let first = events.into_iter().map(|event| Stamped { at: Nanos(0), sequence: 0, event });
         check(AVAILABILITY, &first.chain(later).collect::<Vec<_>>())
     };
-    assert!(matches!(run(true), Verdict::Holds { .. }));
-    let Verdict::Violated(violation) = run(false) else { panic!("n4 runs on") };
+    assert!(matches!(run(true, &nodes), Verdict::Holds { .. }));
+    assert!(
+        matches!(run(false, &nodes[1..]), Verdict::Holds { .. }),
+        "only n1 knows of the removal, and it has a fault"
+    );
+    let Verdict::Violated(violation) = run(false, &nodes) else { panic!("n4 runs on") };
     assert_eq!(violation.subject, "n4");
 }
 
