@@ -108,7 +108,10 @@ impl Fault for SlowFsync {
         fields.flag("stalled", doc, &mut self.stalled);
         let doc = "Each fsync takes this much longer. You cannot combine this with `stalled = true`.";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
-        visit_directory(fields, &mut self.directory);
+        // The default is not listed, because a fault on a program must not have this field.
+        if self.directory != ALL_FILES || !matches!(fields, FaultFields::List(_)) {
+            visit_directory(fields, &mut self.directory);
+        }
         if self.stalled {
             fields.exclude("extra_ms", "a stalled disk does no fsync; expected either extra_ms or stalled = true");
             fields.exclude("files", "a disk stalls as a whole; expected either files or stalled = true");

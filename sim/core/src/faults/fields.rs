@@ -171,5 +171,10 @@ mod tests {
                 assert_eq!(format!("{fault:?}"), format!("{again:?}"));
             }
         }
+        for (on, files) in [("on = 'a'", ""), ("on = 'any'", ", files = 'snapshots'")] {
+            let fault = read(&format!("kind = 'slow_fsync', {on}{files}"));
+            let again = read(&format!("kind = 'slow_fsync', {on}{}", to_text(fault.to_toml())));
+            assert_eq!(format!("{fault:?}"), format!("{again:?}"));
+        }
     }
 }
