@@ -6,7 +6,7 @@
 //! - A leader stays leader once it has led for [`SETTLED`] while it and a quorum were healthy. It may lose the
 //!   leadership only if it is asked to transfer its leadership, its disk stalls, a member comes back with a later term,
 //!   or lost packets cut it off from the quorum for an election timeout.
-//! - Writes at healthy members do not all fail for longer than [`SERVED`].
+//! - Writes at healthy voters do not all fail for longer than [`SERVED`].
 //! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
 //!   had committed. Both must happen even if no further write arrives.
 //! - Within [`ENDED`] after a healthy member was removed and some healthy member has applied that, its process ends.
@@ -226,7 +226,11 @@ impl Availability {
     fn returned(&mut self, at: Nanos, op: OpId, outcome: &Outcome) -> Finding {
         let Some((node, called_at)) = self.writes.remove(&op) else { return Ok(NOTHING) };
         let is_first = self.is_first_write(op, node, called_at, at);
+        let is_learners_error =
+            |error| self.latest_config.is_learners_error(node, called_at, self.delays.end_for_peers(node), error);
         match outcome.trouble() {
+            // A learner rejects every write, however healthy the cluster is.
+            Some(error) if is_learners_error(error) => return Ok(NOTHING),
             // A fault may have broken the connection, and the client learns that only now.
             Some(error) if is_first && is_broken_connection(error) => return Ok(NOTHING),
             // The write was never sent: the client had not yet replaced the broken connection.

@@ -4,7 +4,12 @@ use detcd_history::{
     node::{Digest, Index, MemberId, NodeEvent, RequestId, Revision, Role, Term},
 };
 
-use super::{super::Verdict, CONFIG, History, breaks_both, check, cluster::MS};
+use super::{
+    super::Verdict,
+    CONFIG, History, breaks_both, check,
+    cluster::MS,
+    single_events::story::{Story, success},
+};
 
 const AVAILABILITY: &str = "availability";
 
@@ -143,4 +148,15 @@ fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
     assert!(is_violated(1, "Unknown: connection error", MS));
     assert!(!is_violated(1, "no connection: operation was canceled", 300), "these were never sent");
     assert!(is_violated(6, "Unavailable: etcdserver: request timed out", MS));
+}
+
+#[test]
+fn writes_that_a_learner_rejects_are_no_outage() {
+    let rejected = Outcome::Failed("FailedPrecondition: etcdserver: rpc not supported for learner".into());
+    let writes_to = |member| {
+        let served = Story::of_voters(1).healthy([1, 2]).writes(1, 1, success());
+        (0..4).fold(served, |story, _| story.writes(member, 1, rejected.clone()).after_ms(10_000))
+    };
+    writes_to(2).writes(2, 1, rejected.clone()).holds("availability");
+    writes_to(1).writes(1, 1, rejected.clone()).breaks("availability", "a successful write");
 }

@@ -9,7 +9,7 @@ mod preconditions;
 mod quiet_cluster;
 mod quorums;
 mod read_index;
-mod story;
+pub mod story;
 mod tables;
 mod timers;
 mod watch_progress;
