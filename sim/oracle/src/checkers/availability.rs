@@ -15,7 +15,8 @@
 //!   applied nothing is not checked, because it may still be asking its peers for the cluster's members.
 //!
 //! What it does not see: how fast clients are served (see `bounded_latency`). While an operator changes the cluster, it
-//! checks only that removed members end.
+//! checks only that removed members end. It does not check that if every healthy member has learned of the latest conf
+//! change from a snapshot.
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{

@@ -254,7 +254,8 @@ impl Injector {
             }
         }
         if self.membership_order.is_some() {
-            // The operator is about to list the members. That is not recorded, so this ends the cluster's quiet time.
+            // The operator is about to list the members, which can delay a client's read. The history does not show
+            // that call, so this event tells `quiet_cluster` that the cluster is no longer left alone.
             context.record_links();
         }
         if let Some(order) = self.membership_order.filter(|_| state.lock().early_ends.is_some()) {

@@ -178,6 +178,7 @@ impl Storage for GuestDisk {
     }
 
     fn sync_time(&self) -> Duration {
+        // A slow fsync hits all files of a program, so the path does not matter.
         self.state.lock().faults.sync_time("/", SYNC_TIME)
     }
 }

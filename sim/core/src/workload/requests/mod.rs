@@ -17,7 +17,7 @@ use super::{Known, Mix, WorkloadOptions, edges, keys_end};
 
 /// One value in this many is long.
 const LONG_VALUES: u64 = 12;
-/// The most bytes of long values in one request. Members reject a request of more than 1.5 MiB, and the model does not.
+/// The most bytes of long values in one request. Members reject more than 1.5 MiB, but the model has no such limit.
 const REQUEST_BYTES_MAX: usize = 1_500_000;
 /// The share of requests that name no key, and of transactions that put a key twice. Stores reject them.
 const INVALID_PERCENT: u64 = 2;
