@@ -126,12 +126,15 @@ impl Requests {
 
 fn write_block(head: Head, block: &[u8], output: &mut BytesMut) {
     let (mut kind, mut flags) = (HEADERS, head.flags & END_STREAM);
-    let count = block.len().div_ceil(PAYLOAD_BYTES_MAX);
-    for (number, payload) in block.chunks(PAYLOAD_BYTES_MAX).enumerate() {
-        flags |= if number + 1 == count { END_HEADERS } else { 0 };
+    let mut rest = block;
+    // An empty block needs a frame too, because it may end the stream.
+    while flags & END_HEADERS == 0 {
+        let payload;
+        (payload, rest) = rest.split_at(rest.len().min(PAYLOAD_BYTES_MAX));
+        flags |= if rest.is_empty() { END_HEADERS } else { 0 };
         output.extend_from_slice(&Head { payload_bytes: payload.len(), kind, flags, ..head }.to_bytes());
         output.extend_from_slice(payload);
-        (kind, flags) = (CONTINUATION, 0);
+        (kind, flags) = (CONTINUATION, flags & END_HEADERS);
     }
 }
 
@@ -237,6 +240,23 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[tokio::test]
+    async fn empty_trailers_still_end_a_rewritten_request() {
+        let trailers = [0, 0, 0, HEADERS, END_HEADERS | END_STREAM, 0, 0, 0, 1];
+        let sent = [PREFACE, &request(&mut Encoder::new(), "/run/etcd.sock"), &trailers].concat();
+        assert!(pass(&sent, 10_000).await.unwrap().ends_with(&trailers));
+    }
+
+    #[test]
+    fn a_long_block_continues_in_further_frames() {
+        let head = Head::read(&[0, 0, 0, HEADERS, END_STREAM, 0, 0, 0, 1]).unwrap();
+        let mut output = BytesMut::new();
+        write_block(head, &[7; PAYLOAD_BYTES_MAX + 1], &mut output);
+        let [first, second] = [0, HEAD_BYTES + PAYLOAD_BYTES_MAX].map(|at| Head::read(&output[at..]).unwrap());
+        assert_eq!((first.kind, first.flags, first.payload_bytes), (HEADERS, END_STREAM, PAYLOAD_BYTES_MAX));
+        assert_eq!((second.kind, second.flags, second.payload_bytes), (CONTINUATION, END_HEADERS, 1));
     }
 
     #[tokio::test]

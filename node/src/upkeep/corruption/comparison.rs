@@ -90,6 +90,11 @@ impl Comparison {
         self.with(Standing::Same).any(|same| same == member)
     }
 
+    /// Returns how many other members have the right data, if `member` has it. Otherwise returns 0.
+    pub fn others_that_agree_with(&self, member: MemberId) -> usize {
+        self.with(Standing::Same).filter(|other| *other != member && self.is_same(member)).count()
+    }
+
     /// Returns the members whose data is wrong. If the data differs and no quorum agrees, returns the member id 0,
     /// which stands for the whole cluster.
     pub fn corrupt(&self) -> Vec<MemberId> {
@@ -157,6 +162,16 @@ mod tests {
     fn compare(membership: &Membership, peers: &[Option<PeerHash>]) -> Comparison {
         let answers = peers.iter().zip(2..).map(|(answer, member)| (MemberId(member), *answer)).collect();
         Comparison::new(membership, (MemberId(1), answer(7, 3).unwrap()), &answers, |peer| peer.present > PRESENT)
+    }
+
+    #[test]
+    fn nobody_agrees_with_a_member_whose_data_is_in_doubt() {
+        let agreeing = |peers: &[_]| compare(&members(3, 0), peers).others_that_agree_with(MemberId(1));
+        let hash = HistoryHash { hash: 8, alternative: None, compacted: Revision(2), revision: Revision(5) };
+        let lacks_revisions = Some(PeerHash { run: Some(1), ..told(hash) });
+        assert_eq!(agreeing(&[answer(7, 3), lacks_revisions]), 1);
+        assert_eq!(agreeing(&[None, lacks_revisions]), 0);
+        assert_eq!(agreeing(&[lacks_revisions, lacks_revisions]), 0);
     }
 
     #[test]

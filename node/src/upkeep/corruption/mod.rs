@@ -72,7 +72,7 @@ impl Checker {
         let comparison = self.judge(own, &answers, |_| false);
         let other = answers.iter().find(|(_, answer)| answer.is_some_and(|answer| differ(own, answer.hash)));
         let Some((peer, _)) = other else {
-            log_equal(&comparison);
+            log_equal(&comparison, member);
             return Ok(());
         };
         if self.auto_repair && comparison.is_same(member) {
@@ -116,7 +116,7 @@ impl Checker {
                 // Stop if all members were compared. Otherwise an older compaction may tell more about those that did
                 // not answer.
                 if comparison.with(Standing::Unknown).next().is_none() {
-                    log_equal(&comparison);
+                    log_equal(&comparison, self.handle.member);
                     checked = own.revision;
                     break;
                 }
@@ -227,7 +227,7 @@ impl Checker {
 
     async fn act_on(&self, comparison: &Comparison) {
         if comparison.corrupt().is_empty() {
-            log_equal(comparison);
+            log_equal(comparison, self.handle.member);
         }
         for member in comparison.corrupt() {
             tracing::error!(target: "corruption", %member, "the data of this member is corrupt; 0 means that it is not clear whose");
@@ -339,9 +339,9 @@ pub async fn ask(
     None
 }
 
-/// Logs how many other members have the same data.
-fn log_equal(comparison: &Comparison) {
-    let members = comparison.with(Standing::Same).count() - 1;
+/// Logs how many other members have the same data as this one.
+fn log_equal(comparison: &Comparison, own: MemberId) {
+    let members = comparison.others_that_agree_with(own);
     if members > 0 {
         tracing::info!(target: "corruption", revision = %comparison.revision, members, "other members have the same data");
     }
