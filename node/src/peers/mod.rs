@@ -220,11 +220,10 @@ impl Context {
     pub fn add_remotes(&self, remotes: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
         let mut table = self.table.lock();
         for (id, urls) in remotes.into_iter().filter(|(id, _)| *id != self.member) {
-            let has_room = table.remotes.len() < REMOTES_MAX || table.remotes.contains_key(&id);
-            if !has_room {
-                rare::reached(Rare::RemoteIgnored);
-            } else if !table.membership.is_removed(id) && table.membership.get(id).is_none() {
+            if table.remotes.len() < REMOTES_MAX {
                 table.remotes.insert(id, urls);
+            } else {
+                rare::reached(Rare::RemoteIgnored);
             }
         }
         self.connect(&mut table);

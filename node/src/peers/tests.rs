@@ -188,6 +188,23 @@ fn the_stream_to_a_removed_member_ends_after_its_last_message() {
 }
 
 #[tokio::test]
+async fn the_queue_of_a_removed_member_that_reads_nothing_is_dropped_in_the_end() {
+    let mut context = context(Arc::new(testing::Nowhere)).await;
+    let time_passes = Arc::new(tokio::sync::Notify::new());
+    context.host.clock = Arc::new(testing::Ticks(time_passes.clone()));
+    let removed = Arc::new(Peer::new(MemberId(2), urls(1)));
+    let _stream = Outgoing::attach(&removed);
+    assert!(removed.outgoing.push(&Message::keep_alive(), usize::MAX));
+    context.table.lock().peers.insert(removed.id, removed.clone());
+    context.connect(&mut context.table.lock());
+    tokio::task::yield_now().await;
+    assert_eq!(removed.outgoing.connections_if_none_is_open(), None, "it may still read its last message");
+    time_passes.notify_one();
+    tokio::task::yield_now().await;
+    assert_eq!(removed.outgoing.connections_if_none_is_open(), Some(1));
+}
+
+#[tokio::test]
 async fn a_snapshot_with_an_unknown_kind_of_checksum_is_rejected_by_name() {
     let context = context(Arc::new(testing::Nowhere)).await;
     let cluster = context.cluster;

@@ -371,17 +371,15 @@ impl Consensus {
     fn step_down_if_stalled(&mut self, effects: &mut Vec<Effect>) {
         let Some(oldest) = self.pending_syncs.front() else { return };
         let (stalled, timeout) = (self.ticks - oldest.since_tick, self.timer.min_timeout() as u64);
-        if self.role() != Role::Leader || self.is_sole_voter() || stalled <= timeout {
+        if self.role() != Role::Leader || stalled <= timeout {
             return;
         }
-        let target = self.transfer_target();
+        // A sole voter has no successor.
+        let Some(target) = self.transfer_target() else { return };
         if stalled == timeout + 1 {
             effects.push(Effect::Note(NodeEvent::DiskStalled { stalled_ms: stalled * self.tick_ms }));
-            if let Some(target) = target {
-                return self.transfer_leadership(target);
-            }
-        }
-        if stalled > 2 * timeout || target.is_none() {
+            self.transfer_leadership(target);
+        } else if stalled > 2 * timeout {
             self.step_down();
         }
     }
@@ -489,7 +487,7 @@ impl Consensus {
     pub(crate) fn step_snapshot(&mut self, message: Message) -> bool {
         let message = message.0;
         let index = message.get_snapshot().get_metadata().index;
-        if message.msg_type != MessageType::MsgSnapshot || !self.accepts(&message) {
+        if !self.accepts(&message) {
             return false;
         }
         let _ = self.raft.step(message); // An error means that raft-rs ignores the message.

@@ -203,7 +203,7 @@ impl Consensus {
         let commits_conf_change = self.commits_conf_change();
         // A batch with a snapshot always writes the hard state, too. Otherwise the commit index on disk would lie
         // before the beginning of the log.
-        let writes_state = old != new || snapshot.is_some() || commits_conf_change;
+        let writes_state = old != new || snapshot.is_some();
         if entries.is_empty() && !writes_state {
             return;
         }

@@ -69,8 +69,8 @@ impl Behind {
     }
 
     /// Whether the slice of history with this number contains the topic's events. That is the case if the topic has
-    /// been behind without interruption since before the slice was read.
+    /// been behind without interruption since before the slice was read. A group of the topic must be behind.
     pub fn is_in_slice(&self, topic: TopicId, slice: u64) -> bool {
-        self.has_topic(topic) && self.topics[topic].last_slice_without < slice
+        self.topics[topic].last_slice_without < slice
     }
 }

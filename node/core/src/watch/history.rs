@@ -397,7 +397,7 @@ impl WatchHub {
         }
         let topic = group.topic;
         match group.next {
-            None if self.live.get(&topic) == Some(&id) => self.live.remove(&topic),
+            None => self.live.remove(&topic),
             Some(next) if self.behind.get((next, topic)) == Some(id) => self.behind.remove((next, topic)),
             // The group is being served, and stays until that delivery ends.
             _ => return,

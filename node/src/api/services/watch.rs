@@ -65,9 +65,6 @@ const OUTDATED: &str = "etcdserver: users or roles have changed while this membe
 
 impl Api {
     pub async fn watch(self: Arc<Api>, request: http::Request<Body>) -> http::Response<Body> {
-        if request.uri().path() != "/etcdserverpb.Watch/Watch" {
-            return Status::unimplemented(format!("unknown method {}", request.uri().path())).into_http();
-        }
         let (head, body) = request.into_parts();
         let metadata = Request::from_http(http::Request::from_parts(head, ())).into_parts().0;
         if let Err(status) = self.check_leader(&metadata).await {

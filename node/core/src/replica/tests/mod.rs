@@ -20,6 +20,7 @@ mod leases;
 mod long_commands;
 mod previews;
 mod read_index;
+mod snapshots;
 mod untrusted;
 
 pub(super) struct TestMember {
@@ -515,36 +516,6 @@ fn a_learner_that_removes_the_others_becomes_a_voter() {
     let mut files = bootstrap_log(&members);
     files.remove_others(MemberId(3), 1).unwrap();
     assert_eq!(members_after_start(3, &files), [3]);
-}
-
-#[test]
-fn a_snapshot_that_arrives_while_a_long_log_is_applied_replaces_the_state_machine() {
-    let backlog = 3 * limits::STEP_WORK_MAX as u64;
-    let mut ahead = Replica::new(config(1), recovered(backlog + 100));
-    while ahead.unfinished().is_some() || ahead.state_machine().applied() < recovered(backlog + 100).last() {
-        ahead.step(Input::InboxEmpty, &mut Vec::new());
-    }
-    let snapshot = Snapshot(Box::new(ahead.state_machine().clone()));
-    let (index, term) = (snapshot.0.applied(), snapshot.0.applied_term());
-    let mut message = eraftpb::Message { from: 2, to: 1, term: 1, ..Default::default() };
-    message.set_msg_type(MessageType::MsgSnapshot);
-    let metadata = message.mut_snapshot().mut_metadata();
-    (metadata.index, metadata.term) = (index.0, term.0);
-    metadata.mut_conf_state().voters = vec![1, 2, 3];
-
-    let recovered = recovered(backlog);
-    let mut replica = Replica::new(config(1), recovered);
-    replica.step(Input::InboxEmpty, &mut Vec::new());
-    assert!(replica.unfinished().is_some());
-    let mut out = Vec::new();
-    replica.step(Input::Snapshot { message: Message(message), snapshot }, &mut out);
-    let mut batches: Vec<_> = out.extract_if(.., |output| matches!(output, Output::Persist(_))).collect();
-    let Some(Output::Persist(batch)) = batches.pop() else { panic!("no batch was written") };
-    assert!(batch.snapshot.is_some());
-    replica.step(Input::Persisted(batch.id), &mut out);
-    assert_eq!(replica.state_machine().applied(), index);
-    replica.step(Input::InboxEmpty, &mut out);
-    assert!(replica.unfinished().is_none());
 }
 
 /// The scenario: the disks of other members were rolled back, and those members elected a leader that lacks committed
