@@ -96,6 +96,10 @@ impl<R: Step> Broken<R> {
             }
             (Bug::LostRead, Input::Read { .. }) if self.is_one_in(100) => None,
             (Bug::StoppedTicks, Input::Tick { .. }) if self.node.0 == 1 && self.ticks > 30 => None,
+            (Bug::DoubledTicks, tick @ Input::Tick { .. }) => {
+                self.replica.step(tick.clone(), out);
+                Some(tick)
+            }
             (Bug::IgnoredRenewal, Input::Lease(request)) => {
                 Some(Input::Lease(LeaseRequest { renews: false, ..request }))
             }
@@ -105,6 +109,10 @@ impl<R: Step> Broken<R> {
             (Bug::AbruptStop, Input::Stop) => {
                 out.push(Output::Stopped);
                 None
+            }
+            (Bug::DroppedWhileStopping, Input::Stop) => {
+                self.is_stopping = true;
+                Some(Input::Stop)
             }
             (Bug::WrongPreview, Input::Previewed(mut previewed)) => {
                 previewed.preview = with_other_keys(previewed.preview, self.replica.state_machine());
@@ -165,6 +173,8 @@ impl<R: Step> Broken<R> {
             Bug::OldLeaderObeyed if kind == MessageKind::Append && message.term().0 < term => {
                 change(&|message| message.term = Some(term))
             }
+            Bug::DroppedWhileStopping if self.is_stopping && kind == MessageKind::Propose => None,
+            Bug::UnheardPeers if is_second && self.ticks > 40 => None,
             Bug::SilentVoter if kind.asks_for_vote() && self.node.0 == 1 => None,
             Bug::AlteredEntry if is_second && kind == MessageKind::Append && self.is_one_in(50) => {
                 change(&alter_values)

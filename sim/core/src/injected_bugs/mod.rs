@@ -174,10 +174,16 @@ pub enum InjectedBug {
     EternalToken,
     /// A member that is asked to stop ends at once, with requests that it has not answered.
     AbruptStop,
+    /// A leader that is asked to stop drops the writes that its followers forward during the handover.
+    DroppedWhileStopping,
     /// After some time one member does not hear its clients any more.
     DeafMember,
     /// After some time one member's ticks stop, as if its timer had ended.
     StoppedTicks,
+    /// Members count each tick twice, so their timeouts run out early.
+    DoubledTicks,
+    /// After some time one member ignores all messages of its peers.
+    UnheardPeers,
     /// While a long command is applied, its member does nothing else.
     BlockingCommand,
     /// A member answers writes from the preview of a long command, and reads from the state before it.
@@ -271,6 +277,8 @@ const ALL_LOSE_POWER: &str = "scenarios/crash/all-lose-power.toml";
 const BRIDGE: &str = "scenarios/network/bridge.toml";
 const PAUSE: &str = "scenarios/clock/drift-and-pause.toml";
 const DEAD_FOLLOWER: &str = "scenarios/crash/stop-beside-a-dead-follower.toml";
+const LEADER_STOPS: &str = "scenarios/crash/leader-stops-under-load.toml";
+const DURING_CHECKPOINT: &str = "scenarios/crash/power-loss-during-checkpoint.toml";
 const EXACT: &str = "scenarios/mixed/exact.toml";
 const LATE: &str = "scenarios/network/delays-outlast-timeouts.toml";
 const LONG_COMMANDS: &[&str] = &["scenarios/mixed/long-commands.toml"];
@@ -283,7 +291,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 54] = [
+pub const DETECTIONS: [Detection; 58] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -299,6 +307,10 @@ pub const DETECTIONS: [Detection; 54] = [
     checker(InjectedBug::AbruptStop, "handovers", "a transfer of its leadership", &[DEAD_FOLLOWER]),
     checker(InjectedBug::LostCommitNotice, "quiet_cluster", "", &[EXACT]),
     checker(InjectedBug::FalsePromise, "strict_serializability", "etcdserver: no leader", &[LATE]),
+    checker(InjectedBug::DoubledTicks, "timers", "it to wait for", &[LATE]),
+    checker(InjectedBug::UnheardPeers, "connections", "them to arrive", &[CALM]),
+    checker(InjectedBug::DroppedWhileStopping, "planned_changes", "as the change is planned", &[LEADER_STOPS]),
+    checker(InjectedBug::UnsyncedRename, "checkpoints", "its checkpoint at index", &[DURING_CHECKPOINT]),
     checker(InjectedBug::UnboundedWatch, "queues", "watch stream", SWARM),
     checker(InjectedBug::StaleView, "serializable_reads", "", &[CALM]),
     checker(InjectedBug::MiscountedVotes, "election_safety", "", &[ALL_LOSE_POWER, BRIDGE, PAUSE]),
@@ -406,9 +418,12 @@ impl InjectedBug {
             StaleView,
             AlteredEntry,
             AbruptStop,
+            DroppedWhileStopping,
             LostCommitNotice,
             FalsePromise,
             DeafMember,
+            DoubledTicks,
+            UnheardPeers,
             BlockingCommand,
             IgnoredPreview,
             WrongPreview,

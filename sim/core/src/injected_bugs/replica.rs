@@ -36,6 +36,7 @@ pub struct Broken<R> {
     pub(super) overtaken: Option<WatchUpdate>,
     /// The requests whose answers the bug may lose.
     pub(super) marked: Vec<Ticket>,
+    pub(super) is_stopping: bool,
     outputs: Vec<Output>,
     pub(super) ticks: u64,
     /// Counts the chances that the bug has had to strike. Some bugs strike only once in several chances.
@@ -58,6 +59,7 @@ impl<R: Step> Broken<R> {
             blocked: None,
             overtaken: None,
             marked: Vec::new(),
+            is_stopping: false,
             outputs: Vec::new(),
             ticks: 0,
             count: seed.child("bug", node.0 as u64).0 % 16,
