@@ -226,11 +226,13 @@ pub fn draw(seed: u64) -> String {
         draw.one_of(&[4, 1_000, 1_000, 1_000, 1_000]),
     );
     let log_tail_bytes = if needs_snapshots { 64 } else { draw.one_of(&[64, 1_024, 1_048_576]) };
+    // Beside a learner that stays, later incidents need room for another one.
+    let learners_max = if faults.contains("'replace_member', as = 'learner'") { 2 } else { 1 };
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = 20E"),
         format!(
             "cluster = {{ nodes = {nodes}, spares = 1, heartbeat_ms = 0.2E, election_ms = 1E, jwt = {}, {}, \
-             limits = {{ {} }}, upkeep = {{ {} }} }}",
+             learners_max = {learners_max}, limits = {{ {} }}, upkeep = {{ {} }} }}",
             users.has_jwts,
             options.fields.join(", "),
             limits(&mut draw, fixed_limits, log_tail_bytes, 0, at_once, options.computation_us).join(", "),
