@@ -51,6 +51,24 @@ fn an_undecided_run_says_what_to_change() {
 }
 
 #[test]
+fn a_run_whose_settings_leave_nothing_to_check_names_the_setting() {
+    let exact = "bounds.exact = true\ncluster.turn_us_mean = 0\ndisk = { sync_us_min = 200, sync_us_mean = 200 }\n\
+        network = { latency_us_min = 300, latency_us_mean = 300 }\nrecovery_phase_ms = 5_000";
+    let fault = |fields| format!("faults = [{{ {fields}, on = 'n1', at_ms = [2_000], duration_ms = 100 }}]");
+    let cases = [
+        (format!("{exact}\n{}", fault("kind = 'kill'")), "the cluster was never quiet"),
+        (fault("kind = 'slow_threads', extra_ms = 5"), "cluster.limits.step_work_max"),
+        (fault("kind = 'disk_full', files = 'snapshots'"), "cluster.checkpoint_bytes"),
+    ];
+    for (scenario, advice) in cases {
+        let (code, text, errors) =
+            run_text("idle", &format!("run_ms = 3_000\nworkload.ops_per_second = 50\n{scenario}"));
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(code == Some(2) && words.contains(advice), "{text}{errors}");
+    }
+}
+
+#[test]
 fn a_red_run_begins_with_its_cause_and_the_rest_needs_a_flag() {
     let run = ["run", "network/isolated-member-reads", "--seed", "8", "--inject-bug", "stale-read", "--no-save"];
     let [brief, whole] = [&[][..], &["--verbose"]].map(|more| cargo_sim(&[&run[..], more].concat()).stdout);

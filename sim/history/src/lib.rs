@@ -271,6 +271,8 @@ pub enum Event {
     Waited {
         node: NodeNumber,
         request: Awaited,
+        /// The client's call, if the request is a write.
+        call: Option<OpId>,
         ticks: u64,
         has_timed_out: bool,
     },
@@ -353,6 +355,9 @@ pub enum Event {
         change: u64,
         outcome: Result<Vec<Peer>, OperatorError>,
     },
+    /// The faults are over, and an operator begins to list the members in order to restore the membership. These calls
+    /// are not in the history, but they can delay those of clients.
+    OperatorLists,
     /// A fault begins or ends. `fault` describes the fault, and has the same text in the begin event and the end event.
     Fault {
         fault: Text,
@@ -462,6 +467,7 @@ impl Event {
             Event::Store { .. } => "store",
             Event::OperatorCall { .. } => "operator_call",
             Event::OperatorReturn { .. } => "operator_return",
+            Event::OperatorLists => "operator_lists",
             Event::Fault { on: true, .. } => "fault_begins",
             Event::Fault { on: false, .. } => "fault_ends",
             Event::Healthy { .. } => "healthy",

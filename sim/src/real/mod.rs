@@ -58,6 +58,7 @@ pub fn lacking(scenario: &Scenario) -> Vec<String> {
         (scenario.calls.is_some(), "fixed `calls`"),
         (scenario.cluster.varies_flags, "cluster.vary_flags"),
         (scenario.workload.users > 0, "workload.users"),
+        (scenario.bounds.is_exact, "bounds.exact"),
         (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
     ];
     let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());

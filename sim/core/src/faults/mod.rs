@@ -10,6 +10,7 @@
 //! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
+//! - `health.rs` tells the checkers which nodes and links are free of faults,
 //! - `partition.rs` says which links a partition cuts,
 //! - `reconfigure.rs` adds, removes and replaces members.
 //!
@@ -23,6 +24,7 @@ mod corruption;
 mod disk;
 mod effect;
 mod fields;
+pub mod health;
 mod membership;
 mod mistakes;
 mod network;

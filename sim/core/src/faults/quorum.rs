@@ -9,7 +9,7 @@
 //! rule for it is stricter: see
 //! [`ClusterView::is_dispensable`](crate::monitor::recorder::cluster_view::ClusterView::is_dispensable). Only a
 //! scenario that expects the cluster to refuse to start may destroy more.
-use detcd_history::{Event, NodeNumber};
+use detcd_history::NodeNumber;
 use detcd_world::addresses::node_ip;
 
 use super::{Fault, context::Context};
@@ -29,28 +29,6 @@ pub fn quorum_remains(
     voters.iter().any(|&a| voters.iter().filter(|&&b| connected(a, b)).count() >= majority(voters.len()))
 }
 
-/// Finds the largest group of `unaffected` nodes that no partition separates from each other. Returns an empty list if
-/// that group does not include a majority of the voters.
-pub fn healthy(
-    voters: &[NodeNumber],
-    unaffected: &[NodeNumber],
-    is_divided: impl Fn(NodeNumber, NodeNumber) -> bool,
-) -> Vec<NodeNumber> {
-    let together = |first: &NodeNumber| {
-        let mut together = vec![*first];
-        for node in unaffected.iter().filter(|node| *node != first) {
-            if !together.iter().any(|other| is_divided(*node, *other)) {
-                together.push(*node);
-            }
-        }
-        together.sort();
-        together
-    };
-    let most = unaffected.iter().map(together).max_by_key(Vec::len).unwrap_or_default();
-    let count = voters.iter().filter(|voter| most.contains(voter)).count();
-    if count >= majority(voters.len()) { most } else { Vec::new() }
-}
-
 impl Context {
     /// Whether a quorum remains if this fault is injected into these targets, too.
     pub(crate) fn can_spare(&self, fault: &dyn Fault, targets: &[NodeNumber], order: Order) -> bool {
@@ -66,41 +44,6 @@ impl Context {
             new_cuts.contains(&(a, b)) || state.cuts.contains_key(&(node_ip(a.0), node_ip(b.0)))
         };
         quorum_remains(&voters, works, is_cut)
-    }
-
-    /// Records which members are healthy now: see [`Event::Healthy`].
-    pub(crate) fn record_healthy(&self) {
-        let (voters, all) = (self.voters(), self.cluster.numbers());
-        let (nodes, unaffected, is_changing) = {
-            let state = self.state.lock();
-            let is_damaged = |number: &NodeNumber| state.undetected.contains(number) || state.unusable.contains(number);
-            let is_unaffected = |number: &NodeNumber| {
-                self.works(*number) && !state.affected.contains_key(number) && !is_damaged(number)
-            };
-            let unaffected: Vec<_> = all.filter(is_unaffected).collect();
-            let is_divided = |a, b| state.divided.contains_key(&(a, b)) || state.divided.contains_key(&(b, a));
-            (healthy(&voters, &unaffected, is_divided), unaffected, state.reconfigurations > 0)
-        };
-        self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
-        self.record_links();
-    }
-
-    /// Records which nodes can talk to each other now: see [`Event::Linked`].
-    pub(crate) fn record_links(&self) {
-        let state = self.state.lock();
-        let is_free = |node: &NodeNumber| {
-            let faults = state.affected.get(node).copied().unwrap_or(0);
-            let is_damaged = state.undetected.contains(node) || state.unusable.contains(node);
-            // A slow fsync may outlast the time for faults, and a member needs its disk to accept a new peer.
-            let is_disk_busy = self.disk(*node).idle_at() > self.time.now() + self.election;
-            faults == u32::from(state.misplaced.contains(node)) && !is_damaged && !is_disk_busy
-        };
-        let free: Vec<_> = self.cluster.numbers().filter(is_free).collect();
-        let pairs = free.iter().flat_map(|one| free.iter().map(|other| [*one, *other]));
-        let is_cut = |from, to| state.divided.contains_key(&(from, to));
-        let pairs = pairs.filter(|&[one, other]| one < other && !is_cut(one, other) && !is_cut(other, one)).collect();
-        drop(state);
-        self.recorder.record(Event::Linked { pairs });
     }
 
     /// Picks as many working voters as can be stopped while a quorum remains. The node `except` is never picked, and
@@ -137,22 +80,6 @@ const NO_MACHINE: NodeNumber = NodeNumber(0);
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn healthy_nodes_can_all_talk_to_each_other() {
-        let check = |unaffected: &[usize], divided: &[(usize, usize)], expected: &[usize]| {
-            let unaffected: Vec<_> = unaffected.iter().copied().map(NodeNumber).collect();
-            let is_divided =
-                |a: NodeNumber, b: NodeNumber| divided.contains(&(a.0, b.0)) || divided.contains(&(b.0, a.0));
-            let healthy: Vec<_> = healthy(&numbers(5), &unaffected, is_divided).iter().map(|node| node.0).collect();
-            assert_eq!(healthy, expected);
-        };
-        check(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4, 5]);
-        check(&[1, 3, 5], &[], &[1, 3, 5]);
-        check(&[1, 3], &[], &[]);
-        check(&[1, 2, 3, 4, 5], &[(1, 2), (1, 3), (1, 4), (1, 5)], &[2, 3, 4, 5]);
-        check(&[1, 2, 3, 4], &[(1, 2), (3, 4)], &[]);
-    }
 
     #[test]
     fn a_quorum_needs_a_majority_connected_to_one_node() {

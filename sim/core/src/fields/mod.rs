@@ -503,7 +503,11 @@ impl<'a> Fields<'a> {
     pub fn wrong(&self, name: &str, expected: impl Into<String>) {
         let field = format!("{}{name}", self.path);
         let (at, found) = match self.table.get(name) {
-            Some(value) => (value.span(), Some(self.source.excerpt(value.span()))),
+            Some(value) => {
+                // Unless a table is inline, its excerpt would only repeat its name.
+                let shows_value = |excerpt: &String| !value.get_ref().is_table() || excerpt.starts_with('{');
+                (value.span(), Some(self.source.excerpt(value.span())).filter(shows_value))
+            }
             None => {
                 let default =
                     self.known.iter().find(|known| known.name == name).and_then(|known| known.default.as_ref());

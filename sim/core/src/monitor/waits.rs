@@ -6,17 +6,24 @@ use detcd_core::{
     replica::{Answer, Input, Output},
     types::Ticket,
 };
-use detcd_history::{Awaited, Event, NodeNumber};
+use detcd_history::{Awaited, Event, NodeNumber, OpId};
 
 pub struct Waits {
     node: NodeNumber,
     ticks: u64,
-    /// The kind of each unanswered request, and the tick after which it has arrived.
-    open: BTreeMap<Ticket, (Awaited, u64)>,
+    open: BTreeMap<Ticket, Unanswered>,
     /// The longest wait of each kind of request so far.
     longest: BTreeMap<Awaited, u64>,
     /// The shortest wait after which each kind of request has timed out.
     shortest_timeout: BTreeMap<Awaited, u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Unanswered {
+    request: Awaited,
+    call: Option<OpId>,
+    /// The tick after which the request has arrived.
+    since: u64,
 }
 
 impl Waits {
@@ -35,18 +42,22 @@ impl Waits {
             Input::Tick { now } => return self.tick(now.0),
             _ => return Vec::new(),
         };
-        self.open.insert(ticket, (request, self.ticks));
+        let call = match input {
+            Input::Propose(proposal) if proposal.trace.0 != 0 => Some(OpId(proposal.trace.0)),
+            _ => None,
+        };
+        self.open.insert(ticket, Unanswered { request, call, since: self.ticks });
         Vec::new()
     }
 
     fn tick(&mut self, clock_ms: u64) -> Vec<Event> {
         let mut events = Vec::new();
-        for &(request, since) in self.open.values() {
+        for &Unanswered { request, call, since } in self.open.values() {
             let ticks = self.ticks - since;
             let longest = self.longest.entry(request).or_default();
             if ticks > *longest {
                 *longest = ticks;
-                events.push(Event::Waited { node: self.node, request, ticks, has_timed_out: false });
+                events.push(Event::Waited { node: self.node, request, call, ticks, has_timed_out: false });
             }
         }
         self.ticks += 1;
@@ -61,13 +72,13 @@ impl Waits {
             Output::ReadReady { ticket, result } => (ticket, result.as_ref().err()),
             _ => return None,
         };
-        let (request, since) = self.open.remove(ticket)?;
+        let Unanswered { request, call, since } = self.open.remove(ticket)?;
         let ticks = self.ticks - since;
         let is_timeout = matches!(error, Some(RequestError::Timeout | RequestError::NoLeader));
         if !is_timeout || self.shortest_timeout.get(&request).is_some_and(|shortest| *shortest <= ticks) {
             return None;
         }
         self.shortest_timeout.insert(request, ticks);
-        Some(Event::Waited { node: self.node, request, ticks, has_timed_out: true })
+        Some(Event::Waited { node: self.node, request, call, ticks, has_timed_out: true })
     }
 }

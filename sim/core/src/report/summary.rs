@@ -291,9 +291,6 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
             _ => {}
         }
     }
-    if scenario.bounds.is_exact && !run.checkers.iter().any(|(name, _)| *name == "quiet_cluster") {
-        missing.push(NEVER_QUIET.to_owned());
-    }
     missing.extend(missing_faults(scenario, run));
     missing.extend(missing_calls(scenario, run));
     missing
@@ -370,8 +367,6 @@ const NO_EFFECT: &str = "no fault took effect";
 const NOT_MET: &str = "no program met a fault";
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
-const NEVER_QUIET: &str = "bounds.exact had nothing to check, because the cluster was never quiet. Leave more than ten \
-    election timeouts plus five seconds without a fault, for example by raising recovery_phase_ms";
 const NO_CALLS: &str = "Pass `{endpoints}` to the programs, set cluster.nodes = 0 if they need no etcd";
 
 /// Whether the scenario's workload includes the kind of calls that this checker verifies.

@@ -16,9 +16,9 @@ const LATENCY_MS: u64 = 500;
 
 const EXACT_DOC: &str = "If true, the checker `quiet_cluster` counts round trips: once no fault has been active for a \
     while, a read or write of keys may take only the time that its messages and the disk explain. The latencies of the \
-    network and of the disk must be constant, which means that each mean equals its minimum, and at most a 20th of the \
-    heartbeat interval. The scenario must have no packet loss, no users and no raised `cluster.turn_us_mean`. Keep the \
-    load light, and the limits at their defaults.";
+    network and of the disk must be constant, which means that each mean equals its minimum. A message between \
+    members and an fsync may each take at most a 20th of the heartbeat interval. The scenario must have no packet \
+    loss, no users and no raised `cluster.turn_us_mean`. Keep the load light, and the limits at their defaults.";
 
 const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
     ("converges", ExpectedOutcome::Converges),

@@ -315,7 +315,7 @@ fn settings_under_which_a_correct_cluster_would_fail() {
          disk = { sync_us_min = 1, sync_us_mean = 1 }\nbounds.exact = true",
     ];
     let errors = report(CLAIM, &texts, "");
-    assert!(errors.contains("exact = true needs fast members"), "{errors}");
+    assert!(errors.contains(": bounds: exact = true needs fast members"), "{errors}");
     assert!(errors.contains("the trial recovery_drill does not log in"), "{errors}");
     assert!(errors.contains("expected a cluster.heartbeat_ms of at least 120"), "{errors}");
 }

@@ -90,7 +90,7 @@ const EDGES_DOC: &str = "If true, the clients favour edge cases: keys, values, o
 const VALUE_DOC: &str =
     "The clients write values of up to this size. The values of one request have at most 1,500,000 bytes together.";
 const KEPT_DOC: &str = "When a client compacts, it keeps up to this many revisions. With a low number, compactions \
-    often overtake watches and reads.";
+    often overtake watches. Most reads of an old revision go back a quarter as far.";
 const WATCHES_DOC: &str = "Each watching client has this many watches, which share one stream.";
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";

@@ -15,8 +15,7 @@
 //!   applied nothing is not checked, because it may still be asking its peers for the cluster's members.
 //!
 //! What it does not see: how fast clients are served (see `bounded_latency`). While an operator changes the cluster, it
-//! checks only that removed members end. It does not check that if every healthy member has learned of the latest conf
-//! change from a snapshot.
+//! checks only that removed members end.
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
@@ -99,8 +98,8 @@ struct Member {
     last: u64,
     committed: u64,
     applied: u64,
-    /// The index of the last conf change that the member has applied, and the time at which it did.
-    changed: (u64, Nanos),
+    /// The index of each conf change and snapshot that the member has applied, and the time at which it did.
+    changes: Vec<(u64, Nanos)>,
 }
 
 impl Availability {
@@ -182,7 +181,9 @@ impl Availability {
         match event {
             NodeEvent::Appended { index, .. } => self.members[node].last = index.0,
             NodeEvent::Committed { index } => self.members[node].committed = index.0,
-            NodeEvent::ConfChangeApplied { index, .. } => self.members[node].changed = (index.0, at),
+            NodeEvent::ConfChangeApplied { index, .. }
+            | NodeEvent::SnapshotInstalled { index, .. }
+            | NodeEvent::Recovered { applied: index, .. } => self.members[node].changes.push((index.0, at)),
             _ => {}
         }
         match event {
@@ -300,19 +301,22 @@ impl Availability {
         Violation::new(format!("the leader {node}"), expected, got).report()
     }
 
-    /// Returns the time since which a healthy member has known the latest membership. Only such a member can tell
-    /// another one of its removal.
-    fn membership_known_since(&self) -> Option<Nanos> {
-        let knowing = self.members.iter().filter(|(_, member)| member.changed.0 >= self.latest_config.index());
-        knowing.filter_map(|(node, member)| Some(self.healthy.since_despite_changes(node)?.max(member.changed.1))).min()
+    /// Returns the time since which a healthy member has known the conf change at this index. Only such a member can
+    /// tell another one of its removal.
+    fn known_since(&self, index: u64) -> Option<Nanos> {
+        let since = |(node, member): (NodeNumber, &Member)| {
+            let (_, learned_at) = member.changes.iter().find(|(applied, _)| *applied >= index)?;
+            Some(self.healthy.since_despite_changes(node)?.max(*learned_at))
+        };
+        self.members.iter().filter_map(since).min()
     }
 
     fn check_removed(&self, now: Nanos) -> Finding {
         let mut counts = NOTHING;
         for (node, member) in self.members.iter().filter(|(_, member)| member.is_running && member.applied > 0) {
-            let Some(removed_at) = self.latest_config.removed_at(node) else { continue };
+            let Some((removed_at, index)) = self.latest_config.removal(node) else { continue };
             let Some(since) = self.healthy.since_despite_changes(node) else { continue };
-            let Some(known_since) = self.membership_known_since() else { continue };
+            let Some(known_since) = self.known_since(index) else { continue };
             let has_fresh_streams_at = Nanos(since.max(self.process_ended_at).0 + self.silence_ns);
             if self.has_passed(ENDED, known_since.max(has_fresh_streams_at), now) {
                 let expected = format!("its process to end, because it was removed at {removed_at}");

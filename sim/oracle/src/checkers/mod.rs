@@ -1,6 +1,6 @@
 //! The checkers: each one checks a guarantee of the store against the history of a run.
 //!
-//! Each file here is one checker and is named after it. `shared/` has what several checkers need: what a checker is and
+//! Each module here is one checker, named after it. `shared/` has what several checkers need: what a checker is and
 //! what it can find, the replay of the log on the model, the logs of the members, the current membership. The checkers
 //! are grouped by the evidence that they use:
 //!

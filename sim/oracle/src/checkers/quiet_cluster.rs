@@ -28,13 +28,16 @@ use detcd_history::{
 use super::{
     CheckerConfig, Delays,
     shared::{
-        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+        finding::{CHECKED, Checker, Finding, NOTHING, Stop, Violation},
         healthy::SETTLED,
         latest_config::LatestConfig,
         per_node::PerNode,
     },
 };
 use crate::describe;
+
+const NEVER_QUIET: &str = "bounds.exact had nothing to check, because the cluster was never quiet. Leave more than ten \
+    election timeouts plus five seconds without a fault, for example by raising recovery_phase_ms";
 
 pub struct QuietCluster {
     election_ns: u64,
@@ -49,6 +52,7 @@ pub struct QuietCluster {
     /// Whether there is a healthy quorum, and nothing but time keeps the cluster from being quiet.
     is_calm: bool,
     disturbed_until: Nanos,
+    has_been_quiet: bool,
     config: LatestConfig,
     /// The member that runs on each node.
     running: PerNode<Option<MemberId>>,
@@ -124,6 +128,7 @@ impl Checker for QuietCluster {
         if !self.is_calm || event.at.0 < self.quiet_since() {
             return Ok(NOTHING);
         }
+        self.has_been_quiet = true;
         let now = event.at;
         let counts = self.check_commits(now)?;
         match &event.event {
@@ -133,6 +138,14 @@ impl Checker for QuietCluster {
             _ => {}
         }
         Ok(counts)
+    }
+
+    fn finish(&mut self) -> Finding {
+        if self.exact.is_some() && !self.has_been_quiet {
+            Err(Stop::Undecided(NEVER_QUIET.into()))
+        } else {
+            Ok(NOTHING)
+        }
     }
 }
 
@@ -149,6 +162,7 @@ impl QuietCluster {
             healthy: Vec::new(),
             is_calm: false,
             disturbed_until: Nanos(0),
+            has_been_quiet: false,
             config: LatestConfig::default(),
             running: PerNode::default(),
             leader: None,
@@ -175,6 +189,7 @@ impl QuietCluster {
             Event::Delayed { until, .. } => return Some(*until),
             Event::OperatorCall { .. }
             | Event::OperatorReturn { .. }
+            | Event::OperatorLists
             | Event::Tampered { .. }
             | Event::Linked { .. } => {}
             Event::Node { event: NodeEvent::ConfChangeApplied { .. } | NodeEvent::Recovered { .. }, .. } => {}

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
-    Awaited, Event, NodeNumber, Stamped,
+    Awaited, Event, NodeNumber, OpId, Stamped,
     node::{MemberId, NodeEvent},
 };
 
@@ -85,8 +85,8 @@ impl Checker for Timers {
                 process.asked_to_stop_at.get_or_insert(process.ticks);
             }
             Event::Tick { node, clock_ms } => return self.tick(*node, *clock_ms),
-            Event::Waited { node, request, ticks, has_timed_out } => {
-                return self.check_wait(*node, *request, *ticks, *has_timed_out);
+            Event::Waited { node, request, call, ticks, has_timed_out } => {
+                return self.check_wait(*node, *request, *call, *ticks, *has_timed_out);
             }
             Event::Node { node, event } => return self.node_event(*node, event),
             _ => {}
@@ -110,7 +110,14 @@ impl Timers {
         }
     }
 
-    fn check_wait(&self, node: NodeNumber, request: Awaited, ticks: u64, has_timed_out: bool) -> Finding {
+    fn check_wait(
+        &self,
+        node: NodeNumber,
+        request: Awaited,
+        call: Option<OpId>,
+        ticks: u64,
+        has_timed_out: bool,
+    ) -> Finding {
         let (least, most) = match request {
             Awaited::Write | Awaited::Read | Awaited::Lease => (self.request, self.request),
             // After a change of the leader, it has only the request timeout left.
@@ -124,7 +131,8 @@ impl Timers {
         } else {
             return Ok(CHECKED);
         };
-        Violation::new(format!("{} at {node}", describe::awaited(request)), expected, got).report()
+        let violation = Violation::new(format!("{} at {node}", describe::awaited(request)), expected, got);
+        call.into_iter().fold(violation, Violation::about_call).report()
     }
 
     fn tick(&mut self, node: NodeNumber, clock_ms: u64) -> Finding {

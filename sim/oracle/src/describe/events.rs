@@ -70,7 +70,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::AskedToStop { node } => (Subject::Node(*node), "is asked to stop".into()),
         Event::Tables { node, index, .. } => (Subject::Node(*node), format!("shows its tables after entry {index}")),
         Event::Tick { node, .. } => (Subject::Node(*node), "ticks".into()),
-        Event::Waited { node, request, ticks, has_timed_out } => waited(*node, *request, *ticks, *has_timed_out),
+        Event::Waited { node, request, ticks, has_timed_out, .. } => waited(*node, *request, *ticks, *has_timed_out),
         Event::Moved { node, peer_url } => (Subject::Node(*node), format!("moves to {peer_url}")),
         Event::Linked { pairs } => (Subject::Network, format!("{} pairs of machines can talk", pairs.len())),
         Event::Queued { node, queue, waiting } => {
@@ -94,6 +94,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::OperatorCall { change, node, what } => {
             (Subject::Operator, format!("change {change} asks {node} to {}", operator_request(what)))
         }
+        Event::OperatorLists => (Subject::Operator, "lists the members".into()),
         Event::OperatorReturn { change, outcome } => operator_return(*change, outcome.as_ref().err()),
         Event::Fault { fault, on, .. } => (Subject::Faults, format!("{fault} {}", if *on { "begins" } else { "ends" })),
         Event::Healthy { nodes, .. } if nodes.is_empty() => (Subject::Run, "faults affect every quorum".into()),

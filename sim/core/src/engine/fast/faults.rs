@@ -7,11 +7,7 @@ use detcd_history::{Event, NodeNumber, Text};
 use super::{Due, World};
 use crate::{
     engine::injector::{self, FaultStats, FaultStatsMap, RETRY},
-    faults::{
-        Effect,
-        context::change_count,
-        quorum::{healthy, quorum_remains},
-    },
+    faults::{Effect, context::change_count, health::healthy, quorum::quorum_remains},
     monitor::target::Candidates,
     scenario::schedule::{PlannedFault, Schedule},
 };

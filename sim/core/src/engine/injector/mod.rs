@@ -254,9 +254,7 @@ impl Injector {
             }
         }
         if self.membership_order.is_some() {
-            // The operator is about to list the members, which can delay a client's read. The history does not show
-            // that call, so this event tells `quiet_cluster` that the cluster is no longer left alone.
-            context.record_links();
+            context.recorder.record(Event::OperatorLists);
         }
         if let Some(order) = self.membership_order.filter(|_| state.lock().early_ends.is_some()) {
             context.remove_strangers(order).await;

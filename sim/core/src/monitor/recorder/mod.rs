@@ -274,6 +274,7 @@ impl Record {
             | Event::Waited { .. }
             | Event::Moved { .. }
             | Event::Linked { .. }
+            | Event::OperatorLists
             | Event::Changed { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),

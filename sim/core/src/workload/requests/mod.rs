@@ -342,6 +342,22 @@ mod tests {
     }
 
     #[test]
+    fn the_values_of_a_request_stay_within_the_limit_of_members() {
+        let scenario = Scenario::parse("test", "claim = 'Nothing.'\nworkload.value_bytes_max = 1_000_000").unwrap();
+        let known = Known::default();
+        let mut drawing = Drawing {
+            draw: Seed(1).draws(),
+            name: "c1-1".into(),
+            options: &scenario.workload,
+            known: &known,
+            values: 0,
+            bytes_left: REQUEST_BYTES_MAX,
+        };
+        let bytes: usize = (0..200).map(|_| drawing.value().len()).sum();
+        assert!((REQUEST_BYTES_MAX..3 << 19).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
     fn few_requests_are_invalid() {
         let mistakes: Vec<_> = requests(10_000).iter().filter_map(|request| validity::check(request).err()).collect();
         for mistake in [Refusal::EmptyKey, Refusal::DuplicateKey] {

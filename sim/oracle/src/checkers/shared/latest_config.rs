@@ -21,8 +21,8 @@ pub struct LatestConfig {
     learner_until: BTreeMap<u64, Nanos>,
     /// The time until which each node was a learner according to its own view of the membership.
     own_learner_until: PerNode<Option<Nanos>>,
-    /// The time at which each removed member was removed, by member id.
-    removed: BTreeMap<u64, Nanos>,
+    /// The time and the log index of each removal, by member id.
+    removed: BTreeMap<u64, (Nanos, u64)>,
 }
 
 impl LatestConfig {
@@ -38,7 +38,7 @@ impl LatestConfig {
                 let learners: Vec<_> = learners.iter().map(|id| id.0).collect();
                 let before = self.voters.iter().chain(&self.learners);
                 let removed = before.filter(|id| !voters.contains(id) && !learners.contains(id));
-                self.removed.extend(removed.map(|id| (*id, event.at)));
+                self.removed.extend(removed.map(|id| (*id, (event.at, index.0))));
                 self.voters = voters;
                 for id in self.learners.iter().filter(|id| !learners.contains(id)) {
                     self.learner_until.insert(*id, if self.voters.contains(id) { event.at } else { Nanos(u64::MAX) });
@@ -61,11 +61,6 @@ impl LatestConfig {
         *until = if is_learner { Some(Nanos(u64::MAX)) } else { (*until).min(Some(event.at)) };
     }
 
-    /// The log index of the conf change that made this membership.
-    pub fn index(&self) -> u64 {
-        self.index
-    }
-
     /// Yields the node on which each voter runs, or `None` for a voter that never started.
     pub fn voters(&self) -> impl ExactSizeIterator<Item = Option<NodeNumber>> {
         let node_of = |id: &u64| self.members.iter().find(|(_, member)| *member == id).map(|(node, _)| node);
@@ -74,6 +69,11 @@ impl LatestConfig {
 
     /// Returns the removal time of the member that last started on this node, or `None` if that member was not removed.
     pub fn removed_at(&self, node: NodeNumber) -> Option<Nanos> {
+        self.removal(node).map(|(at, _)| at)
+    }
+
+    /// Like [`LatestConfig::removed_at`], but also returns the log index of the removal.
+    pub fn removal(&self, node: NodeNumber) -> Option<(Nanos, u64)> {
         self.removed.get(&self.members[node]).copied()
     }
 

@@ -1,7 +1,7 @@
 //! Tests with a cluster that stops although a quorum is healthy.
 use detcd_history::{
     Event, ExitKind, Host, Lease, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped,
-    node::{Digest, Index, MemberId, NodeEvent, RequestId, Revision, Role, Term},
+    node::{Digest, Index, MemberId, Members, NodeEvent, RequestId, Revision, Role, Term},
 };
 
 use super::{
@@ -92,14 +92,14 @@ fn a_removed_member_that_goes_on_breaks_availability() {
             NodeEvent::ConfChangeApplied { index: Index(index), voters: voters(count), learners: vec![], valid: true };
         Event::Node { node: NodeNumber(1), event }
     };
-    let run = |ends: bool, healthy: &[NodeNumber]| {
+    let run = |last: Option<Event>, healthy: &[NodeNumber]| {
         let mut events: Vec<_> =
             nodes.iter().map(|node| Event::Started { node: *node, member: node.0 as u64 }).collect();
         let healthy = Event::Healthy { nodes: healthy.into(), unaffected: healthy.into(), is_changing: true };
         let (term, request, revision, digest) = (Term(1), RequestId(0), Revision(1), Digest(0));
         let applied = NodeEvent::Applied { index: Index(4), term, request, revision, digest };
         events.extend([change(4, 4), Event::Node { node: NodeNumber(4), event: applied }, healthy, change(5, 3)]);
-        events.extend(ends.then_some(Event::Exited { node: NodeNumber(4), kind: ExitKind::Removed }));
+        events.extend(last);
         let interval = (CONFIG.election_ms + 1) * MS;
         let later = (1..11).map(|number| Stamped {
             at: Nanos(number * interval),
@@ -109,13 +109,24 @@ fn a_removed_member_that_goes_on_breaks_availability() {
         let first = events.into_iter().map(|event| Stamped { at: Nanos(0), sequence: 0, event });
         check(AVAILABILITY, &first.chain(later).collect::<Vec<_>>())
     };
-    assert!(matches!(run(true, &nodes), Verdict::Holds { .. }));
+    let ends = Event::Exited { node: NodeNumber(4), kind: ExitKind::Removed };
+    assert!(matches!(run(Some(ends), &nodes), Verdict::Holds { .. }));
     assert!(
-        matches!(run(false, &nodes[1..]), Verdict::Holds { .. }),
+        matches!(run(None, &nodes[1..]), Verdict::Holds { .. }),
         "only n1 knows of the removal, and it has a fault"
     );
-    let Verdict::Violated(violation) = run(false, &nodes) else { panic!("n4 runs on") };
+    let Verdict::Violated(violation) = run(None, &nodes) else { panic!("n4 runs on") };
     assert_eq!(violation.subject, "n4");
+    let members = Members { voters: voters(3), learners: vec![], removed: vec![MemberId(4)] }.into();
+    let event = NodeEvent::SnapshotInstalled {
+        index: Index(6),
+        term: Term(1),
+        revision: Revision(1),
+        digest: Digest(0),
+        members,
+    };
+    let verdict = run(Some(Event::Node { node: NodeNumber(2), event }), &nodes[1..]);
+    assert!(matches!(verdict, Verdict::Violated(_)), "n2 knows of the removal from a snapshot");
 }
 
 #[test]

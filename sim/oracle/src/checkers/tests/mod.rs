@@ -106,10 +106,10 @@ fn check(checker: &str, history: &[Stamped]) -> Verdict {
 }
 
 #[test]
-fn each_checker_has_a_file_of_its_name() {
+fn each_checker_has_a_module_of_its_name() {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/checkers");
     let files = std::fs::read_dir(dir).expect("the sources are there").map(|entry| entry.expect("a file").path());
-    let files = files.filter(|path| path.is_file() && !path.ends_with("mod.rs"));
+    let files = files.filter(|path| !["mod.rs", "shared", "tests"].iter().any(|other| path.ends_with(other)));
     let files: BTreeSet<_> =
         files.map(|path| path.file_stem().expect("a name").to_string_lossy().into_owned()).collect();
     let of_clients = crate::checkers::of_clients().into_iter().map(|(name, _)| name);

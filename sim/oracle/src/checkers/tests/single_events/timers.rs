@@ -17,7 +17,7 @@ fn leads(story: Story, ticks: u64) -> Story {
 #[test]
 fn a_request_times_out_neither_early_nor_late() {
     let waited = |request, ticks, has_timed_out| {
-        Story::of_voters(3).then(Event::Waited { node: node(2), request, ticks, has_timed_out })
+        Story::of_voters(3).then(Event::Waited { node: node(2), request, call: None, ticks, has_timed_out })
     };
     waited(Awaited::Read, 145, true).holds(TIMERS);
     waited(Awaited::Read, 146, false).breaks(TIMERS, "within 145 ticks");

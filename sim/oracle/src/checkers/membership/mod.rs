@@ -14,13 +14,16 @@
 //!
 //! What it does not see: the outcome of a forwarded promotion, if several requests to promote the same learner are
 //! open, or if the leader accepts the promotion only after the operator has got an error.
+mod outcomes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
-    CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer, Stamped, Text,
+    CHANGE_TRACE, Event, NodeNumber, OperatorRequest, Peer, Stamped,
     node::{MemberId, Members, NodeEvent, Role},
 };
 
+use self::outcomes::Outcomes;
 use super::{
     CheckerConfig,
     shared::{
@@ -48,24 +51,6 @@ struct PendingRequest {
     change: OperatorRequest,
     /// For a leader transfer, whether the target has been leader since the request.
     target_led: bool,
-}
-
-/// Tracks what became of the operators' requests, which are identified by their numbers.
-#[derive(Default)]
-struct Outcomes {
-    /// Maps a request id in the log to the number of the operator's request.
-    proposed: BTreeMap<u64, u64>,
-    /// Maps each request to promote a learner to the learner's id, until the request has a definite outcome. A
-    /// forwarded promotion reaches the leader without the number of its request.
-    promotions: BTreeMap<u64, u64>,
-    /// The request ids in the log of the changes that have left their members.
-    passed_on: BTreeSet<u64>,
-    /// Maps a log index to the number of the operator's request in that entry, and to the entry's request id.
-    entries: BTreeMap<u64, (u64, u64)>,
-    /// The log index of each request that took effect.
-    applied: BTreeMap<u64, u64>,
-    /// The error of each request that was definitely rejected.
-    rejected: BTreeMap<u64, Text>,
 }
 
 #[derive(Default)]
@@ -130,9 +115,7 @@ impl Checker for Membership {
                 let leads = |id: u64| self.members.iter().any(|(_, member, it)| member == id && it.is_leader);
                 let target_led = matches!(what, OperatorRequest::MoveLeader { to } if leads(*to));
                 self.requests.insert(*number, PendingRequest { change: what.clone(), target_led });
-                if let OperatorRequest::Promote { member } = what {
-                    self.outcomes.promotions.insert(*number, *member);
-                }
+                self.outcomes.called(*number, what);
             }
             Event::Accepted { request, change: OperatorRequest::Promote { member }, .. } => {
                 self.outcomes.promotion_accepted(*request, *member);
@@ -140,17 +123,9 @@ impl Checker for Membership {
             Event::PassedOn { request, .. } => return self.outcomes.passed_on(*request),
             Event::OperatorReturn { change: number, outcome } => {
                 let Some(request) = self.requests.remove(number) else { return Ok(NOTHING) };
-                if !matches!(outcome, Err(OperatorError { definite: false, .. })) {
-                    self.outcomes.promotions.remove(number);
-                }
-                return match outcome {
-                    Ok(peers) => self.acknowledged(&request, peers),
-                    Err(OperatorError { definite: true, why }) => {
-                        self.outcomes.rejected.insert(*number, why.clone());
-                        self.outcomes.check(*number)
-                    }
-                    Err(_) => Ok(NOTHING),
-                };
+                let counts = self.outcomes.returned(*number, outcome.as_ref().err())?;
+                let Ok(peers) = outcome else { return Ok(counts) };
+                return self.acknowledged(&request, peers);
             }
             _ => {}
         }
@@ -171,23 +146,16 @@ impl Membership {
     fn node_event(&mut self, node: NodeNumber, event: &NodeEvent) -> Finding {
         match event {
             NodeEvent::Proposed { trace, request } if trace.0 & CHANGE_TRACE != 0 => {
-                self.outcomes.proposed.insert(request.0, trace.0 & !CHANGE_TRACE);
+                self.outcomes.proposed(request.0, trace.0 & !CHANGE_TRACE);
                 Ok(NOTHING)
             }
             NodeEvent::Applied { index, request, .. } => {
-                let number = self.outcomes.proposed.get(&request.0);
-                self.outcomes.entries.extend(number.map(|number| (index.0, (*number, request.0))));
+                self.outcomes.entry_applied(index.0, request.0);
                 Ok(NOTHING)
             }
             NodeEvent::ConfChangeApplied { index, voters, learners, valid } => {
                 let counts = self.conf_change_applied(node, index.0, Config::new(voters, learners), *valid)?;
-                match self.outcomes.entries.get(&index.0).copied().filter(|_| *valid) {
-                    Some((number, _)) => {
-                        self.outcomes.applied.insert(number, index.0);
-                        Ok(counts + self.outcomes.check(number)?)
-                    }
-                    None => Ok(counts),
-                }
+                Ok(if *valid { counts + self.outcomes.took_effect(index.0)? } else { counts })
             }
             NodeEvent::SnapshotInstalled { index, members, .. } => self.continued(node, "installs", index.0, members),
             NodeEvent::Recovered { applied, members, .. } => self.continued(node, "starts from", applied.0, members),
@@ -303,37 +271,6 @@ impl Membership {
         check(is_done, || {
             let got = format!("an answer without it: {}: {peers:?}", config.show());
             Violation::new(subject, "a membership that includes the change", got).at_index(index)
-        })
-    }
-}
-
-impl Outcomes {
-    fn promotion_accepted(&mut self, request: u64, learner: u64) {
-        let mut open = self.promotions.iter().filter(|(_, member)| **member == learner);
-        if let (Some((number, _)), None) = (open.next(), open.next()) {
-            self.proposed.insert(request, *number);
-        }
-    }
-
-    fn passed_on(&mut self, request: u64) -> Finding {
-        let Some(number) = self.proposed.get(&request) else { return Ok(NOTHING) };
-        self.passed_on.insert(request);
-        self.check(*number)
-    }
-
-    /// Reports a request that was definitely rejected but took effect, or still may.
-    fn check(&self, number: u64) -> Finding {
-        let Some(why) = self.rejected.get(&number) else { return Ok(NOTHING) };
-        let subject = format!("the operator's request {number}");
-        if let Some(index) = self.applied.get(&number) {
-            let got = format!("conf change {index} makes it");
-            return Violation::new(subject, format!("no effect: {why}"), got).at_index(*index).report();
-        }
-        let is_open = |request: &u64| {
-            self.proposed[request] == number && !self.entries.values().any(|entry| *entry == (number, *request))
-        };
-        check(!self.passed_on.iter().any(is_open), || {
-            Violation::new(subject, "an error that leaves the outcome open, as the change has left its member", &**why)
         })
     }
 }
