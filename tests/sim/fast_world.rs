@@ -30,8 +30,8 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // The fast world cannot find this bug, because its watchers consume their events at once and never fall behind.
         UnboundedWatch => None,
-        // Only the full world has the checker `quiet_cluster`.
-        LostCommitNotice => None,
+        // Only the full world has the checkers `quiet_cluster` and `planned_changes`.
+        LostCommitNotice | DroppedWhileStopping => None,
         // `Hang` and `MemoryLeak` are found by the same watchdog as in the full simulation, which takes long.
         // `GlobalCounter` and `AddressOrder` show only when two runs are compared.
         Hang | MemoryLeak | GlobalCounter | AddressOrder => None,

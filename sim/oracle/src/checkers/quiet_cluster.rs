@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
-    Event, Maintenance, Nanos, NodeNumber, OpId, Outcome, Request, Stamped,
+    Event, Maintenance, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped,
     node::{Index, MemberId, MessageKind, NodeEvent, Role, Term},
 };
 
@@ -52,7 +52,7 @@ pub struct QuietCluster {
     /// Whether there is a healthy quorum, and nothing but time keeps the cluster from being quiet.
     is_calm: bool,
     disturbed_until: Nanos,
-    has_been_quiet: bool,
+    has_checked: bool,
     config: LatestConfig,
     /// The member that runs on each node.
     running: PerNode<Option<MemberId>>,
@@ -125,27 +125,13 @@ impl Checker for QuietCluster {
             let is_healthy = |(node, id): (NodeNumber, &Option<_>)| id.is_none() || self.healthy.contains(&node);
             self.is_calm = self.active_trials == 0 && !self.healthy.is_empty() && self.running.iter().all(is_healthy);
         }
-        if !self.is_calm || event.at.0 < self.quiet_since() {
-            return Ok(NOTHING);
-        }
-        self.has_been_quiet = true;
-        let now = event.at;
-        let counts = self.check_commits(now)?;
-        match &event.event {
-            Event::Node { node, event } => return Ok(counts + self.node_event(now, *node, event)?),
-            Event::Call { op, node, request, .. } if self.exact.is_some() => self.called(now, *op, *node, request),
-            Event::Return { op, outcome } => return Ok(counts + self.returned(now, *op, outcome)?),
-            _ => {}
+        let is_quiet = self.is_calm && event.at.0 >= self.quiet_since();
+        let counts = if is_quiet { self.check(event)? } else { NOTHING };
+        self.has_checked |= counts.checked > 0;
+        if self.exact.is_some() && !self.has_checked && matches!(event.event, Event::Phase(Phase::Over)) {
+            return Err(Stop::Undecided(NEVER_QUIET.into()));
         }
         Ok(counts)
-    }
-
-    fn finish(&mut self) -> Finding {
-        if self.exact.is_some() && !self.has_been_quiet {
-            Err(Stop::Undecided(NEVER_QUIET.into()))
-        } else {
-            Ok(NOTHING)
-        }
     }
 }
 
@@ -162,7 +148,7 @@ impl QuietCluster {
             healthy: Vec::new(),
             is_calm: false,
             disturbed_until: Nanos(0),
-            has_been_quiet: false,
+            has_checked: false,
             config: LatestConfig::default(),
             running: PerNode::default(),
             leader: None,
@@ -172,6 +158,19 @@ impl QuietCluster {
 
     fn quiet_since(&self) -> u64 {
         self.disturbed_until.0.saturating_add(self.settling_ns)
+    }
+
+    /// Checks an event in a quiet cluster.
+    fn check(&mut self, event: &Stamped) -> Finding {
+        let now = event.at;
+        let counts = self.check_commits(now)?;
+        match &event.event {
+            Event::Node { node, event } => return Ok(counts + self.node_event(now, *node, event)?),
+            Event::Call { op, node, request, .. } if self.exact.is_some() => self.called(now, *op, *node, request),
+            Event::Return { op, outcome } => return Ok(counts + self.returned(now, *op, outcome)?),
+            _ => {}
+        }
+        Ok(counts)
     }
 
     /// Follows the faults, the processes and the leader. If the event disturbs the cluster, returns until when.
