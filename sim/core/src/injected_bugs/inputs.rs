@@ -174,7 +174,6 @@ impl<R: Step> Broken<R> {
                 change(&|message| message.term = Some(term))
             }
             Bug::DroppedWhileStopping if self.is_stopping && kind == MessageKind::Propose => None,
-            Bug::UnheardPeers if is_second && self.ticks > 40 => None,
             Bug::SilentVoter if kind.asks_for_vote() && self.node.0 == 1 => None,
             Bug::AlteredEntry if is_second && kind == MessageKind::Append && self.is_one_in(50) => {
                 change(&alter_values)

@@ -182,8 +182,6 @@ pub enum InjectedBug {
     StoppedTicks,
     /// Members count each tick twice, so their timeouts run out early.
     DoubledTicks,
-    /// After some time one member ignores all messages of its peers.
-    UnheardPeers,
     /// While a long command is applied, its member does nothing else.
     BlockingCommand,
     /// A member answers writes from the preview of a long command, and reads from the state before it.
@@ -279,6 +277,7 @@ const PAUSE: &str = "scenarios/clock/drift-and-pause.toml";
 const DEAD_FOLLOWER: &str = "scenarios/crash/stop-beside-a-dead-follower.toml";
 const LEADER_STOPS: &str = "scenarios/crash/leader-stops-under-load.toml";
 const DURING_CHECKPOINT: &str = "scenarios/crash/power-loss-during-checkpoint.toml";
+const LOST_ANSWER: &str = "scenarios/snapshot/answer-to-snapshot-lost.toml";
 const EXACT: &str = "scenarios/mixed/exact.toml";
 const LATE: &str = "scenarios/network/delays-outlast-timeouts.toml";
 const LONG_COMMANDS: &[&str] = &["scenarios/mixed/long-commands.toml"];
@@ -308,7 +307,7 @@ pub const DETECTIONS: [Detection; 58] = [
     checker(InjectedBug::LostCommitNotice, "quiet_cluster", "", &[EXACT]),
     checker(InjectedBug::FalsePromise, "strict_serializability", "etcdserver: no leader", &[LATE]),
     checker(InjectedBug::DoubledTicks, "timers", "it to wait for", &[LATE]),
-    checker(InjectedBug::UnheardPeers, "connections", "them to arrive", &[CALM]),
+    checker(InjectedBug::LostSnapshotReport, "connections", "to be given up", &[LOST_ANSWER]),
     checker(InjectedBug::DroppedWhileStopping, "planned_changes", "as the change is planned", &[LEADER_STOPS]),
     checker(InjectedBug::UnsyncedRename, "checkpoints", "its checkpoint at index", &[DURING_CHECKPOINT]),
     checker(InjectedBug::UnboundedWatch, "queues", "watch stream", SWARM),
@@ -423,7 +422,6 @@ impl InjectedBug {
             FalsePromise,
             DeafMember,
             DoubledTicks,
-            UnheardPeers,
             BlockingCommand,
             IgnoredPreview,
             WrongPreview,

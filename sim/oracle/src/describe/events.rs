@@ -103,9 +103,7 @@ pub fn event(event: &Event) -> (Subject, String) {
             (Subject::Network, format!("a connection from {from} to {to} is silent"))
         }
         Event::Delayed { from, to, until } => (Subject::Network, lost_packet(*from, *to, *until)),
-        Event::Phase(Phase::Safety) => (Subject::Run, "the run begins; faults may occur".into()),
-        Event::Phase(Phase::Recovery) => (Subject::Run, "the faults are over; the cluster must recover".into()),
-        Event::Phase(Phase::Over) => (Subject::Run, "the run is over".into()),
+        Event::Phase(phase) => (Subject::Run, self::phase(*phase).into()),
         Event::Trial { subject, got, .. } => (Subject::Operator, format!("tries {subject}: {}", first_line(got))),
         Event::Copied { node, last, backup, .. } => {
             (Subject::Operator, format!("starts a copy of {node} with entries up to {last}: {}", calls::body(backup)))
@@ -113,6 +111,14 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
         Event::Program { program, what } => (Subject::Program(program.clone()), program_event(what)),
         Event::Changed { node, change } => changed(*node, change),
+    }
+}
+
+fn phase(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Safety => "the run begins; faults may occur",
+        Phase::Recovery => "the faults are over; the cluster must recover",
+        Phase::Over => "the run is over",
     }
 }
 
