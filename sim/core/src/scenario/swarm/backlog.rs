@@ -27,7 +27,7 @@ pub fn draw(seed: u64) -> String {
         ),
         "workload = { keys = 3, watchers = 1, ops_per_second = 60, late_rate_percent = 30, calls_at_once = 4, \
          load_ms = 7E, rest_ms = 15E, value_bytes_max = 1_500_000, timeout_ms = 12E, \
-         mix = { put = 100, compact = 10, compare_and_set = 0, txn = 5 } }"
+         mix = { put = 100, compact = 10, lease = 25, compare_and_set = 0, txn = 5 } }"
             .into(),
         fault_list(&[
             format!("kind = 'slow_fsync', stalled = true, on = '{on}', at_ms = [3E], duration_ms = [7E, 14E]"),

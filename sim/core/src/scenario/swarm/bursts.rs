@@ -109,7 +109,7 @@ pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64], is
         30 * ms,
         ms / 5,
         options.fields.join(", "),
-        limits(draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 0, 20, options.computation_us).join(", "),
+        limits(draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 0, 20, &options).join(", "),
         ms / 5,
     )
 }

@@ -235,7 +235,7 @@ pub fn draw(seed: u64) -> String {
              learners_max = {learners_max}, limits = {{ {} }}, upkeep = {{ {} }} }}",
             users.has_jwts,
             options.fields.join(", "),
-            limits(&mut draw, fixed_limits, log_tail_bytes, 0, at_once, options.computation_us).join(", "),
+            limits(&mut draw, fixed_limits, log_tail_bytes, 0, at_once, &options).join(", "),
             upkeep(&mut draw, election, false).join(", "),
         ),
         format!(

@@ -61,8 +61,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
             users.has_jwts,
             raft_options(&mut draws("raft"), &faults),
             options.fields.join(", "),
-            limits(&mut draws("limits"), fixed_limits, log_tail_bytes, small_percent, at_once, options.computation_us)
-                .join(", "),
+            limits(&mut draws("limits"), fixed_limits, log_tail_bytes, small_percent, at_once, &options).join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
         ),
         speeds(&mut draws("speeds"), election, is_quick),

@@ -19,7 +19,8 @@ pub fn retransmissions(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
 /// Options of the members that are neither limits nor timeouts.
 pub struct MemberOptions {
     pub fields: Vec<String>,
-    pub computation_us: u64,
+    turn_us: u64,
+    computation_us: u64,
 }
 
 /// The usual values of `checkpoint_bytes`.
@@ -28,6 +29,7 @@ pub const CHECKPOINT_SIZES: [u64; 4] = [512, 2_048, 8_192, 65_536];
 /// Picks the members' options. The size limits are small, so that WAL segments rotate and checkpoints happen often.
 pub fn member_options(draw: &mut Draw, is_quick: bool, checkpoint_sizes: &[u64]) -> MemberOptions {
     let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
+    let turn_us = if is_quick { 20 } else { turn_us };
     let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);
     let computation_us = if is_quick { 100 } else { computation_us };
     let fields = vec![
@@ -36,12 +38,12 @@ pub fn member_options(draw: &mut Draw, is_quick: bool, checkpoint_sizes: &[u64])
         format!("files_kept = {}", draw.between(1, 5)),
         format!("long_reads = {}", draw.between(1, 4)),
         format!("watch_progress_ms = {}", draw.one_of(&[100, 500, 600_000])),
-        format!("turn_us_mean = {}", if is_quick { 20 } else { turn_us }),
+        format!("turn_us_mean = {turn_us}"),
         format!("computation_us = {computation_us}"),
         format!("monitored = {}", draw.chance(15) && !is_quick),
         format!("recorded_bytes = {}", if draw.chance(8) { draw.one_of(&[100, 2_000, 30_000]) } else { 0 }),
     ];
-    MemberOptions { fields, computation_us }
+    MemberOptions { fields, turn_us, computation_us }
 }
 
 /// The members' timeouts, in the same proportion to the election timeout as by default.
@@ -58,7 +60,7 @@ pub fn limits(
     log_tail_bytes: u64,
     small_percent: u64,
     calls_at_once: u64,
-    computation_us: u64,
+    options: &MemberOptions,
 ) -> Vec<String> {
     let mut limits = vec![format!("log_tail_bytes = {log_tail_bytes}"), fixed];
     for (name, small) in SMALL_LIMITS {
@@ -72,8 +74,10 @@ pub fn limits(
         let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
         // A leader pauses for two ticks after a long write if a tick has passed during that write. With slow
         // computations this is common, and ten writes then exceed the latency bound.
-        let is_too_slow = name == "parallel_write_work_max" && computation_us > 1_000;
-        if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow {
+        let is_too_slow = name == "parallel_write_work_max" && options.computation_us > 1_000;
+        // A physical compaction waits for one turn for each few records. With slow turns it exceeds the latency bound.
+        let has_slow_turns = name == "step_work_max" && options.turn_us > 100;
+        if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow && !has_slow_turns {
             limits.push(format!("{name} = {value}"));
         }
     }

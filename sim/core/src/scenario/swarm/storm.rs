@@ -41,8 +41,7 @@ pub fn draw(seed: u64) -> String {
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
             options.fields.join(", "),
-            limits(&mut draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 25, 4, options.computation_us)
-                .join(", ")
+            limits(&mut draw, scaled(USUAL_TIMEOUTS, election), log_tail_bytes, 25, 4, &options).join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
         format!(
