@@ -36,8 +36,10 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
             Retention::Revisions(revisions) => checkers::Retention::Revisions(revisions),
         }),
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
+        compares_at_start: scenario.cluster.upkeep.corruption_checks.at_start,
         has_short_queues: has_short_queues(&scenario.cluster.limits),
         has_services: scenario.world == World::Full,
+        requires_leader: scenario.workload.require_leader_percent > 0,
         has_locks: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
             None => scenario.workload.mix.contest > 0,

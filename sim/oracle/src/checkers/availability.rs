@@ -6,7 +6,8 @@
 //! - A leader stays leader once it has led for [`SETTLED`] while it and a quorum were healthy. It may lose the
 //!   leadership only if it is asked to transfer its leadership, its disk stalls, a member comes back with a later term,
 //!   or lost packets cut it off from the quorum for an election timeout.
-//! - Writes at healthy voters do not all fail for longer than [`SERVED`].
+//! - Writes at healthy voters do not all fail for longer than [`SERVED`]. A write may be lost if its member's
+//!   connection to the leader is still silent after a partition, so such a failure does not count.
 //! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
 //!   had committed. Both must happen even if no further write arrives.
 //! - Within [`ENDED`] after a healthy member was removed and some healthy member has applied that, its process ends.
@@ -76,8 +77,9 @@ pub struct Availability {
     /// The index of the next entry that the leader is required to commit, and a time at which that entry was already in
     /// the leader's log.
     awaited: (u64, Nanos),
-    /// Maps each open write to the node that it was sent to and the time of its call.
-    writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
+    /// For each sender and receiver, the time until which their connection may be silent after a fault.
+    silent_until: BTreeMap<[NodeNumber; 2], Nanos>,
+    writes: BTreeMap<OpId, OpenWrite>,
     /// Maps `(client, node)` to the time at which the client first got the result of a write from that node. Only
     /// results since the node became healthy count.
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
@@ -86,6 +88,13 @@ pub struct Availability {
     /// The call time of the first failed write, and the number of failed writes. Only writes that were called since
     /// `served_at` count.
     failed_writes: Option<(Nanos, u64)>,
+}
+
+struct OpenWrite {
+    node: NodeNumber,
+    called_at: Nanos,
+    /// Whether the member's connection to the leader was silent at that time.
+    may_be_lost: bool,
 }
 
 #[derive(Default)]
@@ -121,6 +130,7 @@ impl Availability {
             committed: VecDeque::new(),
             checked_at: Nanos(0),
             awaited: (0, Nanos(0)),
+            silent_until: BTreeMap::new(),
             writes: BTreeMap::new(),
             first_returns: BTreeMap::new(),
             served_at: Nanos(0),
@@ -154,7 +164,12 @@ impl Checker for Availability {
         }
         match &event.event {
             Event::Call { op, node, request, .. } if request.writes() => {
-                self.writes.insert(*op, (*node, event.at));
+                let may_be_lost = self.is_silent_to_leader(*node, event.at);
+                self.writes.insert(*op, OpenWrite { node: *node, called_at: event.at, may_be_lost });
+            }
+            Event::Silent { nodes, until } => {
+                let known = self.silent_until.entry(*nodes).or_default();
+                *known = Nanos(until.0.min(event.at.0 + self.silence_ns)).max(*known);
             }
             Event::Return { op, outcome } => counts += self.returned(event.at, *op, outcome)?,
             Event::Delayed { .. } => self.packet_lost(event),
@@ -226,7 +241,7 @@ impl Availability {
     }
 
     fn returned(&mut self, at: Nanos, op: OpId, outcome: &Outcome) -> Finding {
-        let Some((node, called_at)) = self.writes.remove(&op) else { return Ok(NOTHING) };
+        let Some(OpenWrite { node, called_at, may_be_lost }) = self.writes.remove(&op) else { return Ok(NOTHING) };
         let is_first = self.is_first_write(op, node, called_at, at);
         let is_learners_error =
             |error| self.latest_config.is_learners_error(node, called_at, self.delays.end_for_peers(node), error);
@@ -247,7 +262,7 @@ impl Availability {
         // succeeded since the call began. A write that failed at once was never sent, because its client's connection
         // had broken.
         let was_healthy = self.healthy.since(node).is_some_and(|since| since <= called_at);
-        let counts = was_healthy && called_at >= self.served_at && called_at < at;
+        let counts = was_healthy && called_at >= self.served_at && called_at < at && !may_be_lost;
         let Some(quorum_since) = self.healthy.quorum_since(&self.latest_config).filter(|_| counts) else {
             return Ok(NOTHING);
         };
@@ -259,6 +274,13 @@ impl Availability {
         let expected = format!("a successful write, as a quorum has been healthy since {quorum_since}");
         let got = format!("all {} writes at healthy members since {since} have failed", count + 1);
         Violation::new("the cluster", expected, got).report()
+    }
+
+    fn is_silent_to_leader(&self, node: NodeNumber, now: Nanos) -> bool {
+        let Some((leader, _)) = self.healthy.leader() else { return false };
+        [[node, leader], [leader, node]]
+            .iter()
+            .any(|pair| self.silent_until.get(pair).is_some_and(|until| *until > now))
     }
 
     /// Whether this write began before the client got its first write result from the node. Only results since the node

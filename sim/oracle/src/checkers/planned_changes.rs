@@ -6,7 +6,8 @@
 //! How it checks: a change is *undisturbed* if three or more voters have all been healthy for a while when it begins,
 //! and as long as no other fault begins, no packet is lost and none of these voters needs a snapshot.
 //! - A call at one of the voters succeeds within twice the latency bound. That includes a member that stops. A read may
-//!   fail because the leader has changed.
+//!   fail because the leader has changed. As in etcd, a call with the require-leader option fails while its member
+//!   knows no leader.
 //! - An operator learns the outcome of each request, and is not told that the cluster is unhealthy.
 //!
 //! What it does not see: calls at the member that is removed, calls that wait for a lock or an election, calls about
@@ -24,6 +25,7 @@ use super::{
         finding::{CHECKED, Checker, Finding, NOTHING, Violation},
         healthy::Healthy,
         latest_config::LatestConfig,
+        per_node::PerNode,
     },
 };
 use crate::{describe, model};
@@ -37,6 +39,9 @@ pub struct PlannedChanges {
     /// Whether the delays are constant. A member is then sure to learn of its removal from the leader, before another
     /// member turns it away.
     is_exact: bool,
+    requires_leader: bool,
+    /// The time until which each member has known no leader. It is the highest time while the member knows none.
+    leaderless_until: PerNode<Nanos>,
     healthy: Healthy,
     config: LatestConfig,
     active_faults: u64,
@@ -87,6 +92,8 @@ impl PlannedChanges {
             settling_ns: config.reconnection_ms() * 1_000_000,
             trusted_ns: config.limits.peer_healthy_after_ms * 1_000_000,
             is_exact: config.is_exact,
+            requires_leader: config.requires_leader,
+            leaderless_until: PerNode::default(),
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             config: LatestConfig::default(),
             active_faults: 0,
@@ -120,6 +127,10 @@ impl PlannedChanges {
             Event::Tables { tables, .. } => self.has_alarm |= !tables.alarms.is_empty(),
             Event::Node { event: NodeEvent::ConfChangeApplied { .. }, .. } => {
                 self.change.iter_mut().for_each(|change| change.is_trusted = false);
+            }
+            Event::Node { node, event: NodeEvent::RoleChanged { leader, .. } } => {
+                let until = &mut self.leaderless_until[*node];
+                *until = if leader.is_some() { now.min(*until) } else { Nanos(u64::MAX) };
             }
             Event::AskedToStop { .. } => self.change.iter_mut().for_each(|change| change.is_planned = true),
             Event::OperatorCall { change: number, node, .. } if let Some(change) = &mut self.change => {
@@ -192,7 +203,10 @@ impl PlannedChanges {
             return Ok(NOTHING);
         }
         let took_ns = now.0 - call.called_at.0;
-        let got = match error.filter(|error| !is_harmless(&call.request, error)) {
+        let may_lack_leader = self.requires_leader && self.leaderless_until[call.node] >= call.called_at;
+        let is_excused =
+            |error: &str| is_harmless(&call.request, error) || may_lack_leader && error.ends_with("no leader");
+        let got = match error.filter(|error| !is_excused(error)) {
             Some(error) => format!("the error {error:?}"),
             None if took_ns > self.bound_ns => format!("an answer after {} ms", took_ns / 1_000_000),
             None => return Ok(CHECKED),

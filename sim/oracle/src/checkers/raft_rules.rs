@@ -270,6 +270,8 @@ impl RaftRules {
         let member = &mut self.members[node];
         match kind {
             MessageKind::Heartbeat | MessageKind::Append if member.removed.contains(&MemberId(from)) => {}
+            // The member may drop an append unread while its disk is behind.
+            MessageKind::Append if term == member.written.term && !member.pending.is_empty() => {}
             MessageKind::Heartbeat | MessageKind::Append if term == member.written.term => {
                 member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
                 if kind == MessageKind::Heartbeat {

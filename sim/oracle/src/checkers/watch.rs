@@ -12,7 +12,8 @@
 //!   after its member has applied the change. It may end only when its watcher cancels it. A period is calm after some
 //!   time without an active fault and without a start or stop of a member. Learners reject watches. Nothing is late
 //!   while the network itself delays the connection, or if the watcher reads slowly. A new member that has known a
-//!   leader creates no watches until it has caught up and serves, because it may not have the cluster's users yet.
+//!   leader creates no watches until it has caught up and serves, because it may not have the cluster's users yet. With
+//!   `compare_at_start`, a member may wait for the hashes of its peers for one request timeout before it serves.
 //!
 //! What it does not see: late changes outside of calm periods.
 use std::collections::{BTreeMap, VecDeque};
@@ -42,6 +43,8 @@ const LATE_CHECKS: u64 = 8;
 pub struct Watch {
     /// [`DELIVERY`], in simulated nanoseconds.
     delivery_ns: u64,
+    /// How long a member may wait for the hashes of its peers before it serves clients.
+    comparison_ns: u64,
     has_short_queues: bool,
     replay: LogReplay,
     /// Maps each client to the number of its current stream and the time at which it opened that stream.
@@ -111,7 +114,8 @@ impl Checker for Watch {
 impl Watch {
     pub fn new(config: &CheckerConfig) -> Watch {
         let delivery_ns = DELIVERY * config.latency_bound_ms * 1_000_000;
-        Watch { delivery_ns, has_short_queues: config.has_short_queues, ..Watch::default() }
+        let comparison_ns = if config.compares_at_start { config.limits.request_timeout_ms * 1_000_000 } else { 0 };
+        Watch { delivery_ns, comparison_ns, has_short_queues: config.has_short_queues, ..Watch::default() }
     }
 
     fn update(&mut self, event: &Stamped) -> Finding {
@@ -233,7 +237,8 @@ impl Watch {
                 continue;
             }
             if !watch.is_created {
-                if member.is_new && member.has_known_leader || member.caught_up_at > due {
+                let may_compare = member.started_at.0 + self.comparison_ns > due.0;
+                if member.is_new && member.has_known_leader || member.caught_up_at > due || may_compare {
                     continue;
                 }
                 let (expected, got) = ("to be created in time", format!("no response since {}", watch.requested_at));

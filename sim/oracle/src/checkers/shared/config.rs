@@ -29,11 +29,15 @@ pub struct CheckerConfig {
     pub retention: Option<Retention>,
     /// Whether the data may reach the quota.
     pub has_quota: bool,
+    /// Whether a member compares its data with its peers before it serves clients.
+    pub compares_at_start: bool,
     /// Whether the scenario makes queues so short that a healthy member rejects requests.
     pub has_short_queues: bool,
     /// Whether the members are complete nodes with gRPC services. This is false in the fast world, which simulates only
     /// each node's core.
     pub has_services: bool,
+    /// Whether some calls have etcd's require-leader option.
+    pub requires_leader: bool,
     /// Whether clients take locks or campaign in elections.
     pub has_locks: bool,
     /// Whether the scenario starts copies of members' disks.

@@ -162,6 +162,21 @@ fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
 }
 
 #[test]
+fn a_write_may_be_lost_only_while_the_connection_to_the_leader_is_silent() {
+    let timed_out = Outcome::Unknown("Unavailable: etcdserver: request timed out".into());
+    let served = Story::of_voters(3).healthy([1, 2, 3]).writes(2, 1, success());
+    let failed = (0..4).fold(served, |story, _| story.writes(2, 1, timed_out.clone()));
+    let failed = failed.after_ms(7 * CONFIG.election_ms);
+    let fails_again = |peer| {
+        let silent = Event::Silent { nodes: [NodeNumber(2), NodeNumber(peer)], until: Nanos(failed.now().0 + MS) };
+        let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: Some(MemberId(1)) };
+        failed.clone().at(2, follows).then(silent).writes(2, 2 * CONFIG.election_ms, timed_out.clone())
+    };
+    fails_again(1).holds(AVAILABILITY);
+    fails_again(3).breaks(AVAILABILITY, "a successful write");
+}
+
+#[test]
 fn writes_that_a_learner_rejects_are_no_outage() {
     let rejected = Outcome::Failed("FailedPrecondition: etcdserver: rpc not supported for learner".into());
     let writes_to = |member| {

@@ -49,6 +49,8 @@ const CONFIG: CheckerConfig = CheckerConfig {
     watch_progress_ms: 1_000,
     retention: None,
     has_quota: false,
+    compares_at_start: false,
+    requires_leader: false,
     has_short_queues: false,
     has_services: true,
     has_locks: false,

@@ -171,6 +171,17 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
 }
 
 #[test]
+fn a_member_whose_disk_is_behind_may_not_have_read_an_append() {
+    let asked = [
+        received(MessageKind::Append, 13, 1),
+        received(MessageKind::PreVote, OTHER, 2),
+        sent(MessageKind::PreVoteResponse, 2, 0, 0),
+    ];
+    after_start(&[&[written(1, 1, 0, 2, 0)][..], &asked].concat(), "");
+    after_start(&[&[written(1, 1, 0, 2, 0), durable(1)][..], &asked].concat(), "no vote");
+}
+
+#[test]
 fn a_member_may_repeat_its_vote_and_does_not_hear_a_removed_leader() {
     let asked_again = [
         received(MessageKind::Heartbeat, OTHER, 2),

@@ -1,7 +1,10 @@
 //! Tests with calls that fail or are slow while a member of a healthy cluster stops, or an operator changes it.
-use detcd_history::{Event, OperatorError, OperatorRequest, Outcome};
+use detcd_history::{
+    Event, OperatorError, OperatorRequest, Outcome,
+    node::{MemberId, NodeEvent, Role},
+};
 
-use super::story::{Story, node, success};
+use super::story::{Story, TERM, node, success};
 
 const PLANNED: &str = "planned_changes";
 
@@ -18,6 +21,19 @@ fn calls_succeed_in_time_while_the_leader_stops() {
     stops.clone().writes(2, 121, success()).breaks(PLANNED, "success within 120 ms");
     stops.clone().writes(2, 1, timed_out.clone()).breaks(PLANNED, "success");
     fault(stops).writes(2, 1, timed_out).holds(PLANNED);
+}
+
+#[test]
+fn a_call_that_requires_a_leader_may_fail_only_while_its_member_knows_none() {
+    let role = |leader| NodeEvent::RoleChanged { role: Role::Follower, term: TERM, leader };
+    let no_leader = Outcome::Failed("Unavailable: etcdserver: no leader".into());
+    let connected = Story::of_quiet_voters(3).writes(2, 1, success());
+    let leaderless = fault(connected).then(Event::AskedToStop { node: node(1) }).at(2, role(None));
+    leaderless.clone().writes(2, 1, no_leader.clone()).breaks(PLANNED, "success");
+    let requiring = leaderless.with(|config| config.requires_leader = true).writes(2, 1, no_leader.clone());
+    requiring.holds(PLANNED);
+    let follows = requiring.at(2, role(Some(MemberId(3)))).writes(2, 1, success());
+    follows.writes(2, 1, no_leader).breaks(PLANNED, "success");
 }
 
 #[test]

@@ -58,6 +58,11 @@ impl Story {
         story.healthy(1..=count + 1).after_ms(10_000)
     }
 
+    pub fn with(mut self, change: impl FnOnce(&mut CheckerConfig)) -> Story {
+        change(&mut self.config);
+        self
+    }
+
     /// Adds the event which says that no fault affects these members.
     pub fn healthy(self, members: impl IntoIterator<Item = u64>) -> Story {
         let nodes: Arc<[_]> = members.into_iter().map(node).collect();

@@ -30,6 +30,14 @@ fn told(story: Story, is_answer: bool) -> Story {
 }
 
 #[test]
+fn a_watch_waits_for_the_comparison_at_a_start_for_one_request_timeout_at_most() {
+    let comparing = watching(0, false).with(|config| config.compares_at_start = true);
+    let waited = comparing.after_ms(CONFIG.limits.request_timeout_ms).tick(1);
+    waited.clone().with(|config| config.compares_at_start = false).breaks("watch", "to be created in time");
+    waited.after_ms(5 * CONFIG.latency_bound_ms).tick(1).breaks("watch", "to be created in time");
+}
+
+#[test]
 fn each_request_has_one_answer_at_most() {
     let answered = told(watching(0, false).then(Event::ProgressAsked { client: WATCHER.client(), stream: 1 }), true);
     answered.holds(PROGRESS);
