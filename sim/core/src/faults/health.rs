@@ -28,14 +28,14 @@ pub fn healthy(
 impl Context {
     /// Records which members are healthy now: see [`Event::Healthy`].
     pub(crate) fn record_healthy(&self) {
-        let (voters, all) = (self.voters(), self.cluster.numbers());
+        let voters = self.voters();
         let (nodes, unaffected, is_changing) = {
             let state = self.state.lock();
             let is_damaged = |number: &NodeNumber| state.undetected.contains(number) || state.unusable.contains(number);
             let is_unaffected = |number: &NodeNumber| {
                 self.works(*number) && !state.affected.contains_key(number) && !is_damaged(number)
             };
-            let unaffected: Vec<_> = all.filter(is_unaffected).collect();
+            let unaffected: Vec<_> = self.cluster.numbers().filter(is_unaffected).collect();
             let is_divided = |a, b| state.divided.contains_key(&(a, b)) || state.divided.contains_key(&(b, a));
             (healthy(&voters, &unaffected, is_divided), unaffected, state.reconfigurations > 0)
         };
