@@ -483,7 +483,7 @@ impl Consensus {
 
     /// Handles a snapshot message after the snapshot itself was received. Returns whether this member needs the
     /// snapshot. If it does, the next ready writes the snapshot's WAL record, and the snapshot replaces the state
-    /// machine once that record is durable.
+    /// machine once that record is durable. The caller must have checked that the message is a snapshot message.
     pub(crate) fn step_snapshot(&mut self, message: Message) -> bool {
         let message = message.0;
         let index = message.get_snapshot().get_metadata().index;

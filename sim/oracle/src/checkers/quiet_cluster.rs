@@ -52,6 +52,7 @@ pub struct QuietCluster {
     /// Whether there is a healthy quorum, and nothing but time keeps the cluster from being quiet.
     is_calm: bool,
     disturbed_until: Nanos,
+    /// Whether anything was checked so far. With exact bounds, a run that checks nothing is undecided.
     has_checked: bool,
     config: LatestConfig,
     /// The member that runs on each node.

@@ -75,7 +75,8 @@ pub fn limits(
         // A leader pauses for two ticks after a long write if a tick has passed during that write. With slow
         // computations this is common, and ten writes then exceed the latency bound.
         let is_too_slow = name == "parallel_write_work_max" && options.computation_us > 1_000;
-        // A physical compaction waits for one turn for each few records. With slow turns it exceeds the latency bound.
+        // With a low `step_work_max`, a member frees only a few compacted records in each turn. If turns are slow, a
+        // physical compaction then exceeds the latency bound.
         let has_slow_turns = name == "step_work_max" && options.turn_us > 100;
         if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow && !has_slow_turns {
             limits.push(format!("{name} = {value}"));
