@@ -22,6 +22,8 @@ use super::frames::{
 const VALID: &[u8] = b"localhost";
 /// The limit on the total size of a request's header names and values, in bytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
+/// The limit on HPACK's dynamic table, in bytes. It is the default of HTTP/2, which the server does not raise.
+const HEADER_TABLE_BYTES_MAX: usize = 4 << 10;
 
 /// Wraps the bytes that a client sends, and rewrites them before h2 reads them.
 pub struct AnyAuthority<T> {
@@ -46,7 +48,9 @@ struct Requests {
 
 impl<T> AnyAuthority<T> {
     pub fn new(io: T) -> AnyAuthority<T> {
-        AnyAuthority { io, requests: Some(Requests::default()), output: BytesMut::new() }
+        let mut requests = Requests::default();
+        requests.decoder.set_max_allowed_table_size(HEADER_TABLE_BYTES_MAX);
+        AnyAuthority { io, requests: Some(requests), output: BytesMut::new() }
     }
 }
 
@@ -125,16 +129,17 @@ impl Requests {
 }
 
 fn write_block(head: Head, block: &[u8], output: &mut BytesMut) {
-    let (mut kind, mut flags) = (HEADERS, head.flags & END_STREAM);
-    let mut rest = block;
     // An empty block needs a frame too, because it may end the stream.
-    while flags & END_HEADERS == 0 {
-        let payload;
-        (payload, rest) = rest.split_at(rest.len().min(PAYLOAD_BYTES_MAX));
-        flags |= if rest.is_empty() { END_HEADERS } else { 0 };
+    let frames = block.len().div_ceil(PAYLOAD_BYTES_MAX).max(1);
+    let mut payloads = block.chunks(PAYLOAD_BYTES_MAX);
+    for number in 1..=frames {
+        let payload = payloads.next().unwrap_or_default();
+        let kind = if number == 1 { HEADERS } else { CONTINUATION };
+        let end_stream = if number == 1 { head.flags & END_STREAM } else { 0 };
+        let end_headers = if number == frames { END_HEADERS } else { 0 };
+        let flags = end_stream | end_headers;
         output.extend_from_slice(&Head { payload_bytes: payload.len(), kind, flags, ..head }.to_bytes());
         output.extend_from_slice(payload);
-        (kind, flags) = (CONTINUATION, flags & END_HEADERS);
     }
 }
 
@@ -247,6 +252,18 @@ mod tests {
         let trailers = [0, 0, 0, HEADERS, END_HEADERS | END_STREAM, 0, 0, 0, 1];
         let sent = [PREFACE, &request(&mut Encoder::new(), "/run/etcd.sock"), &trailers].concat();
         assert!(pass(&sent, 10_000).await.unwrap().ends_with(&trailers));
+    }
+
+    #[tokio::test]
+    async fn a_client_cannot_enlarge_the_table_of_headers() {
+        let first = request(&mut Encoder::new(), "/run/etcd.sock");
+        // The block sets the size of the dynamic table to 4,096 bytes plus `excess`, and then names the method POST.
+        let resize = |excess: u8| {
+            let second = [0, 0, 4, HEADERS, END_HEADERS, 0, 0, 0, 3, 0x3f, 0xe1 + excess, 0x1f, 0x83];
+            [PREFACE, &first, &second].concat()
+        };
+        assert!(pass(&resize(0), 10_000).await.is_ok());
+        assert_eq!(pass(&resize(1), 10_000).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]
