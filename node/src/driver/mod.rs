@@ -48,7 +48,7 @@ use crate::{
 /// An iteration of the driver's loop stops taking inputs after this time. Other tasks run before it handles the rest.
 const INPUTS_TIME: Duration = Duration::from_millis(2);
 /// The clock is read once per this many inputs.
-const INPUTS_PER_LOOK: usize = 2;
+const INPUTS_PER_CLOCK_READ: usize = 2;
 /// Once a WAL write has this many bytes of entries, no further batch joins it. Encoding them takes about a millisecond.
 /// An iteration also stops taking inputs after this many bytes of entries from peers.
 const WRITE_BYTES: usize = 1 << 20;
@@ -145,8 +145,8 @@ impl Driver {
 
     fn iterate(&mut self, cx: &mut Context<'_>) {
         // Inputs left over from the last iteration come first. Meanwhile the inbox fills up to its limit.
-        let is_rest = !self.inputs.is_empty();
-        if !is_rest {
+        let had_leftovers = !self.inputs.is_empty();
+        if !had_leftovers {
             self.handle.drain(cx, &mut self.inputs);
         }
         let until = self.host.clock.now() + INPUTS_TIME;
@@ -159,15 +159,18 @@ impl Driver {
             }
             self.handle_input(input);
             handled += 1;
-            if handled % INPUTS_PER_LOOK == 0 && self.host.clock.now() > until {
+            if handled % INPUTS_PER_CLOCK_READ == 0 && self.host.clock.now() > until {
                 break;
             }
         }
-        if is_rest || !self.inputs.is_empty() {
+        if !self.inputs.is_empty() {
             rare::reached(Rare::InputsSliced);
+        }
+        // An iteration that began with leftovers has not drained the inbox, so it must ask to be polled again too.
+        if had_leftovers || !self.inputs.is_empty() {
             poll_again::after_io(cx);
         }
-        self.inbox_empty();
+        self.end_iteration();
     }
 
     fn step(&mut self, input: Input) {
@@ -370,7 +373,7 @@ impl Driver {
 
     /// Ends an iteration: tells the replica that there are no more inputs for now, so that it acts on those it has got.
     /// Then updates the peers, the metrics and the published status.
-    fn inbox_empty(&mut self) {
+    fn end_iteration(&mut self) {
         self.step(Input::InboxEmpty);
         self.views.drop_clone();
         let status = self.replica.status();

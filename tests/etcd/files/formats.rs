@@ -115,8 +115,9 @@ fn backend(state_machine: &StateMachine) -> Vec<u8> {
 
 /// Reads a backend file. Returns its content, the expected output of `snapshot status`, and the file's totals.
 pub fn read(file: Bytes) -> (StateMachine, Status, Totals) {
-    let (mut reader, mut builder, mut status) =
-        (Reader::new(file.len() as u64), Builder::default(), StatusFold::default());
+    let mut reader = Reader::new(file.len() as u64);
+    let mut builder = Builder::default();
+    let mut status = StatusFold::default();
     let totals = loop {
         match reader.pull().expect("an undamaged file") {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),

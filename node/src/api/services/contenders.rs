@@ -201,8 +201,7 @@ fn created_at(key: &Bytes, revision: Revision) -> Compare {
 }
 
 fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
-    let (key, previous, ignore_value, ignore_lease) = (key.clone(), false, false, false);
-    Op::Put(Put { key, value, lease, previous, ignore_value, ignore_lease })
+    Op::Put(Put { key: key.clone(), value, lease, previous: false, ignore_value: false, ignore_lease: false })
 }
 
 /// A guard for a contender that is acquiring a lock or winning an election. If the guard is dropped before
