@@ -198,6 +198,8 @@ pub enum Event {
         node: NodeNumber,
         request: Request,
         token: Option<Token>,
+        /// Whether the call has etcd's require-leader option.
+        requires_leader: bool,
     },
     Return {
         op: OpId,

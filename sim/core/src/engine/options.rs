@@ -27,6 +27,7 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         delays: delays(scenario),
         is_exact: scenario.bounds.is_exact,
         load_bytes: load_bytes(scenario),
+        request_bytes_max: scenario.cluster.request_bytes_max as u64,
         limits: scenario.cluster.limits,
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
@@ -39,7 +40,6 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         compares_at_start: scenario.cluster.upkeep.corruption_checks.at_start,
         has_short_queues: has_short_queues(&scenario.cluster.limits),
         has_services: scenario.world == World::Full,
-        requires_leader: scenario.workload.require_leader_percent > 0,
         has_locks: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
             None => scenario.workload.mix.contest > 0,

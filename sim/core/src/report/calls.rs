@@ -225,7 +225,8 @@ mod tests {
             let events = (1..).zip(done).flat_map(|(number, (request, body))| {
                 let (op, request) = (OpId(number), request.clone());
                 let answer = Answer { member: 1, revision: 1, term: 1, body: body.clone() };
-                let call = Event::Call { op, client: 1, node: NodeNumber(1), request, token: None };
+                let call =
+                    Event::Call { op, client: 1, node: NodeNumber(1), request, token: None, requires_leader: false };
                 [call, Event::Return { op, outcome: Outcome::Ok(answer) }]
             });
             let history: Vec<_> = events.map(|event| Stamped { at: Nanos(0), sequence: 0, event }).collect();

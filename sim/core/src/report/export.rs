@@ -192,6 +192,7 @@ mod tests {
             node: NodeNumber(2),
             request,
             token: None,
+            requires_leader: false,
         };
         let end = |number, outcome| Event::Return { op: OpId::new(1, number), outcome };
         let failed = Body::Txn { succeeded: false, responses: vec![] };

@@ -217,7 +217,14 @@ impl Client {
                 accounts.text(other.as_ref().unwrap_or(token))
             });
             let node = connection.node;
-            recorder.record(Event::Call { op, client, node, request: request.clone(), token: token.clone() });
+            recorder.record(Event::Call {
+                op,
+                client,
+                node,
+                request: request.clone(),
+                token: token.clone(),
+                requires_leader,
+            });
             let send = async {
                 let mut channel = match connection.channel(&*net, keep_alive, awaits_greeting).await {
                     Ok(channel) => channel,

@@ -25,7 +25,7 @@ impl PlannedCall {
     /// The calls that clients made in a run.
     pub fn all(history: &[Stamped]) -> Vec<PlannedCall> {
         let planned = history.iter().filter_map(|stamped| match &stamped.event {
-            Event::Call { op, client, node, request, token } => Some(PlannedCall {
+            Event::Call { op, client, node, request, token, .. } => Some(PlannedCall {
                 at_us: stamped.at.0 / 1_000,
                 client: *client,
                 call: op.call(),

@@ -77,7 +77,7 @@ pub struct Availability {
     /// The index of the next entry that the leader is required to commit, and a time at which that entry was already in
     /// the leader's log.
     awaited: (u64, Nanos),
-    /// For each sender and receiver, the time until which their connection may be silent after a fault.
+    /// Maps `[member, peer]` to the time until which the member's stream from that peer may be silent after a fault.
     silent_until: BTreeMap<[NodeNumber; 2], Nanos>,
     writes: BTreeMap<OpId, OpenWrite>,
     /// Maps `(client, node)` to the time at which the client first got the result of a write from that node. Only
@@ -93,12 +93,13 @@ pub struct Availability {
 struct OpenWrite {
     node: NodeNumber,
     called_at: Nanos,
-    /// Whether the member's connection to the leader was silent at that time.
+    /// Whether the member's connection to the leader was silent at that time, or when it learned of a new leader.
     may_be_lost: bool,
 }
 
 #[derive(Default)]
 struct Member {
+    id: u64,
     is_running: bool,
     term: u64,
     leads: bool,
@@ -167,18 +168,21 @@ impl Checker for Availability {
                 let may_be_lost = self.is_silent_to_leader(*node, event.at);
                 self.writes.insert(*op, OpenWrite { node: *node, called_at: event.at, may_be_lost });
             }
-            Event::Silent { nodes, until } => {
-                let known = self.silent_until.entry(*nodes).or_default();
-                *known = Nanos(until.0.min(event.at.0 + self.silence_ns)).max(*known);
+            &Event::Silent { nodes: [one, other], until } => {
+                for pair in [[one, other], [other, one]] {
+                    let known = self.silent_until.entry(pair).or_default();
+                    *known = Nanos(until.0.min(event.at.0 + self.silence_ns)).max(*known);
+                }
             }
             Event::Return { op, outcome } => counts += self.returned(event.at, *op, outcome)?,
             Event::Delayed { .. } => self.packet_lost(event),
-            Event::Started { node, .. } | Event::Killed { node, .. } | Event::Exited { node, .. } => {
-                let is_running = matches!(event.event, Event::Started { .. });
-                if !is_running {
-                    self.process_ended_at = event.at;
-                }
-                self.members[*node] = Member { is_running, term: self.members[*node].term, ..Member::default() };
+            &Event::Started { node, member: id } => {
+                self.members[node] =
+                    Member { id, is_running: true, term: self.members[node].term, ..Member::default() };
+            }
+            &Event::Killed { node, .. } | &Event::Exited { node, .. } => {
+                self.process_ended_at = event.at;
+                self.members[node] = Member { term: self.members[node].term, ..Member::default() };
             }
             _ => {}
         }
@@ -199,6 +203,13 @@ impl Availability {
             NodeEvent::ConfChangeApplied { index, .. }
             | NodeEvent::SnapshotInstalled { index, .. }
             | NodeEvent::Recovered { applied: index, .. } => self.members[node].changes.push((index.0, at)),
+            NodeEvent::PeerConnected { peer } => {
+                self.silent_until.retain(|[own, other], _| *own != node || self.members[*other].id != peer.0);
+            }
+            // The member now forwards the writes that have waited for a leader.
+            NodeEvent::RoleChanged { leader: Some(_), .. } if self.is_silent_to_leader(node, at) => {
+                self.writes.values_mut().filter(|write| write.node == node).for_each(|write| write.may_be_lost = true);
+            }
             _ => {}
         }
         match event {

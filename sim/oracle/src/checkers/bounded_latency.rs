@@ -154,7 +154,7 @@ impl BoundedLatency {
             Event::Started { node, .. } => self.started_at[*node] = event.at,
             Event::Node { node, event: NodeEvent::Serving } => self.serving_since[*node] = Some(event.at),
             Event::Killed { node, .. } | Event::Exited { node, .. } => self.process_ended(*node),
-            Event::Call { op, client, node, request, token } => {
+            Event::Call { op, client, node, request, token, .. } => {
                 if observes(request) {
                     self.observers.insert(*op);
                 }

@@ -39,7 +39,6 @@ pub struct PlannedChanges {
     /// Whether the delays are constant. A member is then sure to learn of its removal from the leader, before another
     /// member turns it away.
     is_exact: bool,
-    requires_leader: bool,
     /// The time until which each member has known no leader. It is the highest time while the member knows none.
     leaderless_until: PerNode<Nanos>,
     healthy: Healthy,
@@ -71,6 +70,7 @@ struct Change {
 struct Call {
     node: NodeNumber,
     request: Request,
+    requires_leader: bool,
     called_at: Nanos,
     /// When the client last got an answer over this connection.
     connected_at: Option<Nanos>,
@@ -92,7 +92,6 @@ impl PlannedChanges {
             settling_ns: config.reconnection_ms() * 1_000_000,
             trusted_ns: config.limits.peer_healthy_after_ms * 1_000_000,
             is_exact: config.is_exact,
-            requires_leader: config.requires_leader,
             leaderless_until: PerNode::default(),
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             config: LatestConfig::default(),
@@ -138,10 +137,17 @@ impl PlannedChanges {
                 change.requests.insert(*number, *node);
             }
             Event::OperatorReturn { change, outcome } => return self.check_operator(*change, outcome.as_ref().err()),
-            Event::Call { op, client, node, request, .. } => {
+            Event::Call { op, client, node, request, requires_leader, .. } => {
                 self.connected.retain(|other, (at, _)| other != client || at == node);
                 let connected_at = self.connected.get(client).map(|(_, at)| *at);
-                self.calls.insert(*op, Call { node: *node, request: request.clone(), called_at: now, connected_at });
+                let call = Call {
+                    node: *node,
+                    request: request.clone(),
+                    requires_leader: *requires_leader,
+                    called_at: now,
+                    connected_at,
+                };
+                self.calls.insert(*op, call);
             }
             Event::Return { op, outcome } => return self.returned(now, *op, outcome),
             _ => {}
@@ -203,7 +209,7 @@ impl PlannedChanges {
             return Ok(NOTHING);
         }
         let took_ns = now.0 - call.called_at.0;
-        let may_lack_leader = self.requires_leader && self.leaderless_until[call.node] >= call.called_at;
+        let may_lack_leader = call.requires_leader && self.leaderless_until[call.node] >= call.called_at;
         let is_excused =
             |error: &str| is_harmless(&call.request, error) || may_lack_leader && error.ends_with("no leader");
         let got = match error.filter(|error| !is_excused(error)) {

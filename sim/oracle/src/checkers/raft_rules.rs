@@ -13,6 +13,7 @@
 //! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a
 //!   majority, if pre-votes are enabled. The target of a leader transfer needs no pre-votes, and gets votes even from
 //!   members that hear from the leader. A member may repeat its vote, and ignores a leader that it knows to be removed.
+//!   It drops appends unread while `pending_writes_bytes_max` bytes wait for its disk.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term,
 //!   and confirms no read before it has done so.
 //! - A leader appends a conf change only after the previous one is committed. No disk ever holds two conf changes
@@ -41,12 +42,16 @@ use crate::describe;
 /// The number of ticks by which an election timeout may end early, counted from the last message. Two ticks may come
 /// right after a message: one that is due, and one that was queued together with the message.
 const EARLY_TICKS: u64 = 2;
+/// No entry exceeds the largest request by this many bytes. That includes the entries that members write by themselves.
+const ENTRY_OVERHEAD_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
 pub struct RaftRules {
     /// For this long after a message from its leader, a member counts as being in contact with the leader. The unit is
     /// nanoseconds on the member's own clock.
     hears_ns: u64,
+    /// The least number of entries that can fill a member's backlog of disk writes.
+    backlog_entries_min: u64,
     /// Whether members use pre-votes. Without them, a member starts an election where it would otherwise ask for
     /// pre-votes.
     has_pre_votes: bool,
@@ -91,6 +96,8 @@ struct Member {
     /// may be sent much later.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
+    /// The number of entries that this process has appended.
+    appended: u64,
     /// The content that the member's disk will have once all written batches are durable.
     written: Disk,
     durable: Disk,
@@ -105,6 +112,8 @@ struct Disk {
     commit: u64,
     /// The disk has the member's log up to this index.
     last: u64,
+    /// The number of entries that this process has written to the disk, including those that were replaced later.
+    appended: u64,
 }
 
 struct Batch {
@@ -162,8 +171,10 @@ fn broken_at(index: u64, node: NodeNumber, does: String, expected: String, got: 
 impl RaftRules {
     pub fn new(config: &CheckerConfig) -> RaftRules {
         let ticks = config.election_ms / config.heartbeat_ms - EARLY_TICKS;
+        let entry_bytes_max = config.request_bytes_max + ENTRY_OVERHEAD_BYTES;
         RaftRules {
             hears_ns: ticks * config.heartbeat_ms * 1_000_000,
+            backlog_entries_min: config.limits.pending_writes_bytes_max.div_ceil(entry_bytes_max),
             has_pre_votes: config.pre_vote,
             lacks_pre_votes: !config.pre_vote && !config.varies_flags,
             ..RaftRules::default()
@@ -183,7 +194,7 @@ impl RaftRules {
                 let terms: Vec<_> = terms.collect();
                 let is_conf_change = |(index, term): &(u64, &u64)| self.conf_changes.contains(&(*index, **term));
                 let conf_changes = (1..).zip(&terms).filter(is_conf_change).map(|(index, _)| index).collect();
-                let disk = Disk { term: term.0, vote: *vote, commit: commit.0, last: terms.len() as u64 };
+                let disk = Disk { term: term.0, vote: *vote, commit: commit.0, last: terms.len() as u64, appended: 0 };
                 let (voters, commit, written, durable) = (members.voters.clone(), commit.0, disk, disk);
                 *member = Member { terms, conf_changes, voters, commit, written, durable, ..Member::default() };
                 member.removed.clone_from(&members.removed);
@@ -191,6 +202,7 @@ impl RaftRules {
             NodeEvent::Appended { index, term, .. } => {
                 member.cut_log(index.0);
                 member.terms.push(term.0);
+                member.appended += 1;
             }
             NodeEvent::ConfChangeAppended { index } => return self.conf_change_appended(node, index.0),
             // The disk states `written` and `durable` are left unchanged, because their entries are either included in
@@ -202,7 +214,7 @@ impl RaftRules {
             NodeEvent::PersistStarted { persist, term, vote, commit, last, snapshot } => {
                 let before = member.written;
                 let last = last.or(*snapshot).map_or(before.last, |(index, _)| index.0);
-                member.written = Disk { term: term.0, vote: *vote, commit: commit.0, last };
+                member.written = Disk { term: term.0, vote: *vote, commit: commit.0, last, appended: member.appended };
                 member.pending.push_back(Batch { persist: persist.0, disk: member.written });
                 return self.check_conf_changes_on_disk(node, persist.0, before.commit, last);
             }
@@ -268,10 +280,10 @@ impl RaftRules {
 
     fn received(&mut self, node: NodeNumber, kind: MessageKind, from: u64, term: u64, rejects: bool, at: Nanos) {
         let member = &mut self.members[node];
+        let may_have_full_backlog = member.appended - member.durable.appended >= self.backlog_entries_min;
         match kind {
             MessageKind::Heartbeat | MessageKind::Append if member.removed.contains(&MemberId(from)) => {}
-            // The member may drop an append unread while its disk is behind.
-            MessageKind::Append if term == member.written.term && !member.pending.is_empty() => {}
+            MessageKind::Append if term == member.written.term && may_have_full_backlog => {}
             MessageKind::Heartbeat | MessageKind::Append if term == member.written.term => {
                 member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
                 if kind == MessageKind::Heartbeat {

@@ -82,6 +82,7 @@ struct Member {
     /// Whether the member is new: it started without ever having seen an election, and does not serve yet.
     is_new: bool,
     has_known_leader: bool,
+    serving_since: Option<Nanos>,
     /// The time at which the member began to serve, if it was new.
     caught_up_at: Nanos,
     /// One `(time, revision)` for each revision that the member has applied within the last [`DELIVERY`] period, plus
@@ -237,7 +238,9 @@ impl Watch {
                 continue;
             }
             if !watch.is_created {
-                let may_compare = member.started_at.0 + self.comparison_ns > due.0;
+                // A fault may have delayed the comparison, so its timeout counts from the last disturbance.
+                let may_compare = member.serving_since.is_none_or(|since| since > due)
+                    && self.disturbed_at.0 + self.comparison_ns > due.0;
                 if member.is_new && member.has_known_leader || member.caught_up_at > due || may_compare {
                     continue;
                 }
@@ -262,7 +265,12 @@ impl Member {
         match event {
             NodeEvent::Recovered { term, .. } => self.is_new = term.0 <= 1,
             NodeEvent::RoleChanged { leader, .. } => self.has_known_leader |= leader.is_some(),
-            NodeEvent::Serving if self.is_new => (self.is_new, self.caught_up_at) = (false, now),
+            NodeEvent::Serving => {
+                self.serving_since = Some(now);
+                if std::mem::take(&mut self.is_new) {
+                    self.caught_up_at = now;
+                }
+            }
             _ => {}
         }
     }

@@ -112,6 +112,11 @@ fn permission(permission: &Permission) -> String {
     format!("{read}{write} {}", keys(&permission.keys))
 }
 
+/// Formats what a call carries beside its request: a token, and etcd's require-leader option.
+pub fn metadata(token: &Option<Token>, requires_leader: bool) -> String {
+    self::token(token) + if requires_leader { ", requiring a leader" } else { "" }
+}
+
 /// Formats a token, such as ` as u1 (token of c4#6)`. The text is empty if there is no token.
 pub fn token(token: &Option<Token>) -> String {
     match token {

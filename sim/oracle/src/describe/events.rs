@@ -47,8 +47,9 @@ impl fmt::Display for Subject {
 pub fn event(event: &Event) -> (Subject, String) {
     match event {
         Event::Node { node, event } => (Subject::Node(*node), node_event(event)),
-        Event::Call { op, client, node, request, token } => {
-            (Subject::Client(*client), format!("{op} calls {node}{}: {}", calls::token(token), calls::request(request)))
+        Event::Call { op, client, node, request, token, requires_leader } => {
+            let metadata = calls::metadata(token, *requires_leader);
+            (Subject::Client(*client), format!("{op} calls {node}{metadata}: {}", calls::request(request)))
         }
         Event::Return { op, outcome } => (Subject::Client(op.client()), format!("{op} {}", self::outcome(outcome))),
         Event::Watch { watcher, what } => (Subject::Client(watcher.client()), watch(*watcher, what)),

@@ -99,7 +99,14 @@ impl World {
     }
 
     fn call(&mut self, op: OpId, node: NodeNumber, request: Request) {
-        self.recorder.record(Event::Call { op, client: op.client(), node, request: request.clone(), token: None });
+        self.recorder.record(Event::Call {
+            op,
+            client: op.client(),
+            node,
+            request: request.clone(),
+            token: None,
+            requires_leader: false,
+        });
         let deadline = self.now + Duration::from_millis(self.scenario.workload.timeout_ms);
         let call = OpenCall { request: Rc::new(request), node, deadline, is_served: false, revision: Revision(0) };
         self.clients.open.insert(op, call);

@@ -182,8 +182,14 @@ mod tests {
 
     #[test]
     fn leases_of_the_keys_are_told_if_they_end_meanwhile() {
-        let call =
-            |number, request| Event::Call { op: OpId(number), client: 1, node: NodeNumber(1), request, token: None };
+        let call = |number, request| Event::Call {
+            op: OpId(number),
+            client: 1,
+            node: NodeNumber(1),
+            request,
+            token: None,
+            requires_leader: false,
+        };
         let put = |key: &str, lease| Request::Put(Put { key: key.into(), lease, ..Put::default() });
         let expires = |lease, request| {
             let event = NodeEvent::LeaseExpired { lease: LeaseId(lease), request: RequestId(request) };

@@ -21,6 +21,8 @@ pub struct CheckerConfig {
     pub is_exact: bool,
     /// The most bytes that the clients' unanswered writes may have together.
     pub load_bytes: u64,
+    /// The size of the largest request that members accept.
+    pub request_bytes_max: u64,
     pub limits: Limits,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
@@ -36,8 +38,6 @@ pub struct CheckerConfig {
     /// Whether the members are complete nodes with gRPC services. This is false in the fast world, which simulates only
     /// each node's core.
     pub has_services: bool,
-    /// Whether some calls have etcd's require-leader option.
-    pub requires_leader: bool,
     /// Whether clients take locks or campaign in elections.
     pub has_locks: bool,
     /// Whether the scenario starts copies of members' disks.

@@ -49,7 +49,10 @@ fn a_denial_needs_a_reason_in_the_state_of_its_member() {
     let denied = |node| {
         let (op, request) = (OpId::new(1, 1), Request::Leases);
         let outcome = Outcome::Failed(Refusal::NoUser.error(&request));
-        vec![Event::Call { op, client: 1, node, request, token: None }, Event::Return { op, outcome }]
+        vec![
+            Event::Call { op, client: 1, node, request, token: None, requires_leader: false },
+            Event::Return { op, outcome },
+        ]
     };
     let history = |node| [enabling(), vec![applied(LAGGING, 1)], denied(node)].concat();
     assert!(holds("access", history(OTHER)));
@@ -62,8 +65,10 @@ fn the_keys_of_a_lease_may_be_decided_in_a_state_that_only_the_leader_has() {
         let op = OpId::new(1, 1);
         let request = Request::TimeToLive(TimeToLive { lease: 7, keys });
         let outcome = Outcome::Failed(Refusal::NoUser.error(&request));
-        let denied =
-            vec![Event::Call { op, client: 1, node: LAGGING, request, token: None }, Event::Return { op, outcome }];
+        let denied = vec![
+            Event::Call { op, client: 1, node: LAGGING, request, token: None, requires_leader: false },
+            Event::Return { op, outcome },
+        ];
         [enabling(), vec![applied(LAGGING, 1)], denied].concat()
     };
     assert!(holds("access", history(true)));
@@ -84,7 +89,14 @@ pub(super) fn enabling() -> Vec<Event> {
     let write = |(index, request)| {
         let proposed = NodeEvent::Proposed { trace: TraceId(index), request: RequestId(index) };
         [
-            Event::Call { op: OpId(index), client: 0, node: OTHER, request: Request::Auth(request), token: None },
+            Event::Call {
+                op: OpId(index),
+                client: 0,
+                node: OTHER,
+                request: Request::Auth(request),
+                token: None,
+                requires_leader: false,
+            },
             Event::Node { node: OTHER, event: proposed },
             applied(OTHER, index),
         ]
@@ -97,7 +109,14 @@ pub(super) fn enabling() -> Vec<Event> {
 /// entry.
 fn disabling() -> Vec<Event> {
     let login = OpId::new(1, 1);
-    let call = |op, request, token| Event::Call { op, client: 1, node: OTHER, request: Request::Auth(request), token };
+    let call = |op, request, token| Event::Call {
+        op,
+        client: 1,
+        node: OTHER,
+        request: Request::Auth(request),
+        token,
+        requires_leader: false,
+    };
     let answer = Answer { member: 2, revision: 1, term: 2, body: Body::Done };
     vec![
         call(login, Auth::LogIn(ROOT.into(), "a".into()), None),

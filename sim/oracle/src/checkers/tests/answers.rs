@@ -287,7 +287,14 @@ fn key_linearizability_after(before: Vec<Event>, change: impl Fn(&mut History) -
 
 fn put(number: u64, key: &str) -> Event {
     let request = Request::Put(Put { key: key.into(), value: Some(format!("x{number}").into()), ..Put::default() });
-    Event::Call { op: OpId(1_000_000 + number), client: 1_000 + number, node: NodeNumber(1), request, token: None }
+    Event::Call {
+        op: OpId(1_000_000 + number),
+        client: 1_000 + number,
+        node: NodeNumber(1),
+        request,
+        token: None,
+        requires_leader: false,
+    }
 }
 
 fn answer(number: u64, body: Body) -> Event {
@@ -318,6 +325,7 @@ fn key_linearizability_is_undecided_if_one_key_is() {
         node: NodeNumber(1),
         request,
         token: None,
+        requires_leader: false,
     });
     // No call wrote the value that this read returns.
     let kv = KeyValue { key: "z".into(), value: "y".into(), created: 2, modified: 3, version: 100, lease: 0 };
@@ -356,6 +364,7 @@ fn read_amid_writes(seen: u64) -> Verdict {
         node: NodeNumber(1),
         request,
         token: None,
+        requires_leader: false,
     });
     let kv =
         KeyValue { key: "z".into(), value: format!("x{seen}").into(), created: 2, modified: 2, version: 1, lease: 0 };
@@ -419,7 +428,7 @@ fn a_process_in_a_cluster_of_its_own_answers_only_about_its_empty_store() {
         let events = [
             Event::Started { node, member: 2 },
             Event::OwnCluster { node: apart },
-            Event::Call { op, client: 1, node, request: request.clone(), token: None },
+            Event::Call { op, client: 1, node, request: request.clone(), token: None, requires_leader: false },
             Event::Return { op, outcome },
         ];
         let history: Vec<_> =

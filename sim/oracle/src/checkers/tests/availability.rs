@@ -148,7 +148,14 @@ fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
             let ns = 3 * number * CONFIG.election_ms * MS;
             events.push((
                 ns,
-                Event::Call { op, client, node, request: Request::Revoke(Lease { lease: 1 }), token: None },
+                Event::Call {
+                    op,
+                    client,
+                    node,
+                    request: Request::Revoke(Lease { lease: 1 }),
+                    token: None,
+                    requires_leader: false,
+                },
             ));
             events.push((ns + took_ns, Event::Return { op, outcome: Outcome::Unknown(error.into()) }));
         }
@@ -167,13 +174,18 @@ fn a_write_may_be_lost_only_while_the_connection_to_the_leader_is_silent() {
     let served = Story::of_voters(3).healthy([1, 2, 3]).writes(2, 1, success());
     let failed = (0..4).fold(served, |story, _| story.writes(2, 1, timed_out.clone()));
     let failed = failed.after_ms(7 * CONFIG.election_ms);
-    let fails_again = |peer| {
-        let silent = Event::Silent { nodes: [NodeNumber(2), NodeNumber(peer)], until: Nanos(failed.now().0 + MS) };
-        let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: Some(MemberId(1)) };
-        failed.clone().at(2, follows).then(silent).writes(2, 2 * CONFIG.election_ms, timed_out.clone())
+    let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: Some(MemberId(1)) };
+    let silent = |peer| {
+        let silent = Event::Silent { nodes: [NodeNumber(2), NodeNumber(peer)], until: Nanos(u64::MAX) };
+        failed.clone().at(2, follows.clone()).then(silent)
     };
-    fails_again(1).holds(AVAILABILITY);
-    fails_again(3).breaks(AVAILABILITY, "a successful write");
+    let fails_again = |story: Story| story.writes(2, 2 * CONFIG.election_ms, timed_out.clone());
+    let connected = |peer| NodeEvent::PeerConnected { peer: MemberId(peer) };
+    fails_again(silent(1)).holds(AVAILABILITY);
+    fails_again(silent(1).at(2, connected(1))).holds(AVAILABILITY);
+    fails_again(silent(1).at(2, connected(1)).at(1, connected(2))).breaks(AVAILABILITY, "a successful write");
+    fails_again(silent(1).after_ms(CONFIG.limits.peer_read_timeout_ms)).breaks(AVAILABILITY, "a successful write");
+    fails_again(silent(3)).breaks(AVAILABILITY, "a successful write");
 }
 
 #[test]

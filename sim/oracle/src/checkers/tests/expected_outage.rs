@@ -30,7 +30,10 @@ fn called(request: Request, is_acknowledged: bool) -> [Event; 2] {
     let answer = Answer { member: 30, revision: 2, term: 2, body };
     let outcome = if is_acknowledged { Outcome::Ok(answer) } else { Outcome::Unknown("no answer in time".into()) };
     let op = OpId(1);
-    [Event::Call { op, client: 0, node: NodeNumber(3), request, token: None }, Event::Return { op, outcome }]
+    [
+        Event::Call { op, client: 0, node: NodeNumber(3), request, token: None, requires_leader: false },
+        Event::Return { op, outcome },
+    ]
 }
 
 fn put() -> Request {

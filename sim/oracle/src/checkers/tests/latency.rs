@@ -27,7 +27,7 @@ fn healthy() -> Event {
 }
 
 fn call(op: OpId, request: Request) -> Event {
-    Event::Call { op, client: op.client(), node: OTHER, request, token: None }
+    Event::Call { op, client: op.client(), node: OTHER, request, token: None, requires_leader: false }
 }
 
 /// Whether `bounded_latency` reports a violation for these groups of events, which are ten seconds apart.
@@ -74,7 +74,8 @@ fn an_answer_of_an_earlier_member_does_not_show_that_the_connection_works() {
     let [first, second, third] = [1, 2, 3].map(|number| OpId::new(1, number));
     let after_answer_of = |node| {
         let done = || Outcome::Ok(Answer { member: 30, revision: 2, term: 2, body: Body::Leases(Vec::new()) });
-        let earlier = Event::Call { op: first, client: 1, node, request: Request::Leases, token: None };
+        let earlier =
+            Event::Call { op: first, client: 1, node, request: Request::Leases, token: None, requires_leader: false };
         let broken = Outcome::Failed("no connection: channel closed".into());
         is_violated(vec![
             [start(), vec![earlier, call(second, Request::Leases), Event::Return { op: second, outcome: done() }]]

@@ -71,7 +71,10 @@ fn a_renewal_that_finds_no_lease_is_found() {
         let answer = Answer { member: 1, revision: 1, term: 1, body: Body::Renew { ttl: 0 } };
         history.insert(done.at + 1, Event::Return { op, outcome: Outcome::Ok(answer) });
         let request = Request::Renew(Lease { lease });
-        history.insert(done.at + 1, Event::Call { op, client: 1_000, node: NodeNumber(1), request, token: None });
+        history.insert(
+            done.at + 1,
+            Event::Call { op, client: 1_000, node: NodeNumber(1), request, token: None, requires_leader: false },
+        );
         true
     });
 }
@@ -110,7 +113,10 @@ fn a_renewal_after_the_lease_ended_is_found() {
         let answer = Answer { member: 1, revision: 1, term: 1, body: Body::Renew { ttl: 5 } };
         history.insert(at, Event::Return { op, outcome: Outcome::Ok(answer) });
         let request = Request::Renew(Lease { lease });
-        history.insert(at, Event::Call { op, client: 1_000, node: NodeNumber(1), request, token: None });
+        history.insert(
+            at,
+            Event::Call { op, client: 1_000, node: NodeNumber(1), request, token: None, requires_leader: false },
+        );
         true
     });
 }

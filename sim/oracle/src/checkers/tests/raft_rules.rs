@@ -171,14 +171,19 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
 }
 
 #[test]
-fn a_member_whose_disk_is_behind_may_not_have_read_an_append() {
+fn a_member_whose_backlog_may_be_full_may_not_have_read_an_append() {
     let asked = [
         received(MessageKind::Append, 13, 1),
         received(MessageKind::PreVote, OTHER, 2),
         sent(MessageKind::PreVoteResponse, 2, 0, 0),
     ];
-    after_start(&[&[written(1, 1, 0, 2, 0)][..], &asked].concat(), "");
-    after_start(&[&[written(1, 1, 0, 2, 0), durable(1)][..], &asked].concat(), "no vote");
+    let backlog = |entries: u64| -> Vec<_> {
+        (3..3 + entries).map(|index| appended(index, 1)).chain([written(1, 1, 0, 2, 2 + entries)]).collect()
+    };
+    // The limit is 64 MiB, and an entry has less than 2 MiB.
+    after_start(&[&backlog(32)[..], &asked].concat(), "");
+    after_start(&[&backlog(31)[..], &asked].concat(), "no vote");
+    after_start(&[&backlog(32)[..], &[durable(1)], &asked].concat(), "no vote");
 }
 
 #[test]

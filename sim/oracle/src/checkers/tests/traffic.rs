@@ -181,7 +181,14 @@ impl World {
         let number = self.ops.len() as u64 + 1;
         let request = self.choose(number);
         self.ops.insert(number, Op { client, at, incarnation: 0, request: request.clone(), id: 0, done: false });
-        self.emit(Event::Call { op: OpId(number), client, node: NodeNumber(at + 1), request, token: None });
+        self.emit(Event::Call {
+            op: OpId(number),
+            client,
+            node: NodeNumber(at + 1),
+            request,
+            token: None,
+            requires_leader: false,
+        });
         self.hop(Act::Arrive { op: number });
         let outcome = Outcome::Unknown("no answer in time".into());
         self.later(TIMEOUT_MS, Act::Return { op: number, outcome });

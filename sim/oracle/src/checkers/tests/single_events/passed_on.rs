@@ -17,7 +17,14 @@ fn passes_on(story: Story, member: u64) -> Story {
 fn a_write_that_has_left_its_member_does_not_fail_for_certain() {
     let op = OpId::new(0, 1);
     let request = Request::Delete(Delete { keys: Keys::one("k".into()), previous: false });
-    let called = Story::of_voters(3).then(Event::Call { op, client: 0, node: node(2), request, token: None });
+    let called = Story::of_voters(3).then(Event::Call {
+        op,
+        client: 0,
+        node: node(2),
+        request,
+        token: None,
+        requires_leader: false,
+    });
     let proposed = called.at(2, NodeEvent::Proposed { trace: TraceId(op.0), request: RequestId(9) });
     let fails = |story: Story| story.then(Event::Return { op, outcome: Outcome::Failed(NO_LEADER.into()) });
     let rejected = NodeEvent::Rejected { request: RequestId(9), definite: true };

@@ -30,10 +30,10 @@ fn a_call_that_requires_a_leader_may_fail_only_while_its_member_knows_none() {
     let connected = Story::of_quiet_voters(3).writes(2, 1, success());
     let leaderless = fault(connected).then(Event::AskedToStop { node: node(1) }).at(2, role(None));
     leaderless.clone().writes(2, 1, no_leader.clone()).breaks(PLANNED, "success");
-    let requiring = leaderless.with(|config| config.requires_leader = true).writes(2, 1, no_leader.clone());
+    let requiring = leaderless.writes(2, 1, no_leader.clone()).requiring_leader();
     requiring.holds(PLANNED);
     let follows = requiring.at(2, role(Some(MemberId(3)))).writes(2, 1, success());
-    follows.writes(2, 1, no_leader).breaks(PLANNED, "success");
+    follows.writes(2, 1, no_leader).requiring_leader().breaks(PLANNED, "success");
 }
 
 #[test]

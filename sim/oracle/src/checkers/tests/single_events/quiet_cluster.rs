@@ -74,7 +74,8 @@ fn a_read_takes_only_the_round_trips_that_it_needs() {
         let op = OpId::new(0, call);
         let request = Request::Range(Range::new(Keys::one("k".into())));
         let outcome = Outcome::Ok(Answer { member: 2, revision: 1, term: TERM.0, body: Body::Done });
-        let called = story.then(Event::Call { op, client: 0, node: node(2), request, token: None });
+        let called =
+            story.then(Event::Call { op, client: 0, node: node(2), request, token: None, requires_leader: false });
         called.after_ms(ms).then(Event::Return { op, outcome })
     };
     // The first call also opens the connection.

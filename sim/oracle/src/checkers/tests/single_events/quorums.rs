@@ -12,7 +12,14 @@ const QUORUMS: &str = "quorums";
 /// Adds a read at this member. The events that `meanwhile` adds happen during the read, which then returns revision 1.
 fn read(before: Story, member: u64, meanwhile: impl FnOnce(Story) -> Story) -> Story {
     let request = Request::Range(Range::new(Keys::all()));
-    let called = before.then(Event::Call { op: OpId(1), client: 0, node: node(member), request, token: None });
+    let called = before.then(Event::Call {
+        op: OpId(1),
+        client: 0,
+        node: node(member),
+        request,
+        token: None,
+        requires_leader: false,
+    });
     let answer = Answer { member, revision: 1, term: 2, body: Body::Done };
     meanwhile(called).then(Event::Return { op: OpId(1), outcome: Outcome::Ok(answer) })
 }

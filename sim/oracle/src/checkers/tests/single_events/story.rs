@@ -6,7 +6,7 @@ use detcd_history::{
     node::{Index, MemberId, MessageKind, NodeEvent, Role, Term},
 };
 
-use crate::checkers::{CheckerConfig, Checkers, Delays, Verdict, all, tests::CONFIG};
+use crate::checkers::{CheckerConfig, Checkers, Delays, Verdict, Violation, all, tests::CONFIG};
 
 pub const TERM: Term = Term(2);
 
@@ -99,8 +99,19 @@ impl Story {
     pub fn writes(self, member: u64, ms: u64, outcome: Outcome) -> Story {
         let request = Request::Revoke(Lease { lease: 1 });
         let op = OpId::new(1, self.events.len() as u64);
-        let called = self.then(Event::Call { op, client: 1, node: node(member), request, token: None });
+        let called =
+            self.then(Event::Call { op, client: 1, node: node(member), request, token: None, requires_leader: false });
         called.after_ms(ms).then(Event::Return { op, outcome })
+    }
+
+    /// Gives the last call etcd's require-leader option.
+    pub fn requiring_leader(mut self) -> Story {
+        let option = self.events.iter_mut().rev().find_map(|stamped| match &mut stamped.event {
+            Event::Call { requires_leader, .. } => Some(requires_leader),
+            _ => None,
+        });
+        *option.expect("the story has a call") = true;
+        self
     }
 
     pub fn now(&self) -> Nanos {
@@ -134,10 +145,17 @@ impl Story {
     /// Asserts that the last event is a violation whose `expected` contains this text.
     #[track_caller]
     pub fn breaks(&self, checker: &str, expected: &str) {
-        let verdict = self.verdict(checker);
-        let Some(Verdict::Violated(violation)) = &verdict else { panic!("{verdict:?}") };
+        let violation = self.violation(checker);
         assert!(violation.expected.contains(expected), "{violation:?}");
         assert_eq!(violation.event, Some(self.events.len() as u64 - 1));
+    }
+
+    #[track_caller]
+    pub fn violation(&self, checker: &str) -> Violation {
+        match self.verdict(checker) {
+            Some(Verdict::Violated(violation)) => violation,
+            verdict => panic!("{verdict:?}"),
+        }
     }
 
     fn verdict(&self, checker: &str) -> Option<Verdict> {

@@ -1,7 +1,7 @@
 //! Tests with members whose timers run out too early, too late or never. An election timeout has 10 ticks, and the
 //! request timeout 145.
 use detcd_history::{
-    Awaited, Event, NO_ANSWER, Outcome,
+    Awaited, Event, NO_ANSWER, OpId, Outcome,
     node::{Index, MemberId, MessageKind, NodeEvent, PersistId},
 };
 
@@ -24,6 +24,13 @@ fn a_request_times_out_neither_early_nor_late() {
     waited(Awaited::Lease, 144, true).breaks(TIMERS, "to wait for 145 ticks");
     waited(Awaited::ConfChange, 750, true).holds(TIMERS);
     waited(Awaited::Transfer, 10, true).holds(TIMERS);
+}
+
+#[test]
+fn a_report_names_the_write_that_has_waited_too_long() {
+    let call = Some(OpId::new(1, 7));
+    let waited = Event::Waited { node: node(2), request: Awaited::Write, call, ticks: 146, has_timed_out: false };
+    assert_eq!(Story::of_voters(3).then(waited).violation(TIMERS).call, call);
 }
 
 #[test]
