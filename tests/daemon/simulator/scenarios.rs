@@ -21,6 +21,16 @@ fn run(scenario: &str, script: &str) -> (i32, Value) {
 }
 
 #[test]
+fn exact_bounds_are_rejected_for_real_members() {
+    let mut command = Command::new(simulator());
+    command.args(["real", "mixed/exact", "--binary"]).arg(detcd());
+    let output = command.output().unwrap();
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains("only simulated members have bounds.exact"), "{message}");
+    assert_eq!(output.status.code(), Some(64));
+}
+
+#[test]
 #[cfg_attr(any(no_namespaces, no_veth), ignore = "needs user namespaces, and ip with veth")]
 fn real_members_hold_under_each_kind_of_fault() {
     let scenario = "faults = [\n\

@@ -1,4 +1,4 @@
-//! Runs in which one incident follows another, and each is of a different kind.
+//! Runs in which one incident follows another. The incidents are drawn without replacement from the tables below.
 //!
 //! An incident is a fault, often with a second one that strikes at its worst moment. A run that repeats one incident
 //! would test only that one, and a sweep of a hundred seeds would miss most of them. After each incident the cluster is
@@ -13,8 +13,8 @@ use super::{
     settings::{CHECKPOINT_SIZES, limits, member_options, retransmissions, upkeep},
 };
 
-/// Timeouts that are so short that a fault outlasts them, and that clients and operators wait longer than members. A
-/// request times out after `3E`, because the member adds two election timeouts.
+/// Short timeouts for the members. A fault can outlast them, and a member gives up while clients and operators are
+/// still waiting. `E` is the election timeout. A request times out after `3E`, because the member adds `2E`.
 const SHORT_TIMEOUTS: &str = "read_retry_ms = 0.5E, peer_redial_ms = 0.1E, peer_connect_timeout_ms = 1E, \
     peer_without_stream_ms = 1E, peer_read_timeout_ms = 5E, peer_healthy_after_ms = 2E, directory_conflict_ms = 1E, \
     request_timeout_ms = 1E, conf_change_timeout_ms = 3.4E, removed_member_linger_ms = 10E, join_timeout_ms = 30E, \
@@ -24,10 +24,13 @@ const INCIDENTS_PER_RUN: usize = 7;
 /// The election timeouts between two incidents.
 const CALM: u64 = 8;
 
-/// An incident: its length in election timeouts, the fault that begins it, and the faults of which one strikes during
-/// it. Such a second fault waits for an event, or begins with the time by which it follows the first, as in `+6E`. An
-/// empty text stands for no fault, and a semicolon separates two faults that come together. The target `added` is the
-/// spare machine.
+/// An incident: `(length in election timeouts, first fault, candidates for the second fault)`. One candidate is drawn.
+///
+/// - A prefix such as `+6E` is the delay after the first fault. Without one, the fault waits for its `when` event.
+/// - An empty candidate means no second fault.
+/// - A semicolon separates two faults that are both injected.
+/// - The target `added` is the spare machine.
+/// - An incident or a candidate that is listed twice is drawn twice as often.
 type Incident = (u64, &'static str, &'static [&'static str]);
 
 const ALONE: &[&str] = &[""];
@@ -105,7 +108,7 @@ const AGAINST_OWN_REMOVALS: &[&str] = &[
     "kind = 'pause', when = 'leader_transfer_started', by = 'leader', on = 'follower', duration_ms = 1.2E",
 ];
 
-/// What a member that stays a learner has to do.
+/// Faults for a new member that is never promoted.
 const FOR_LEARNERS: &[&str] = &[
     "+9E kind = 'recovery_drill', rounds = 1, on = 'learner', duration_ms = 10",
     "+9E kind = 'recovery_drill', rounds = 1, on = 'learner', duration_ms = 10; \
@@ -113,7 +116,7 @@ const FOR_LEARNERS: &[&str] = &[
     "+9E kind = 'power_loss', on = 'learner', duration_ms = [10, 2E]",
 ];
 
-/// What a learner must not count for.
+/// Faults which check that a learner does not count toward a quorum.
 const BESIDE_LEARNERS: &[&str] = &[
     "+2E kind = 'refused_removal', on = 'any', duration_ms = 11E",
     "+2E kind = 'partition', shape = 'halves', on = 'leader', duration_ms = [3E, 8E]",
@@ -203,7 +206,7 @@ pub fn draw(seed: u64) -> String {
     let (faults, run_ms) = incidents(&mut draw, election);
     let faults = fault_list(&faults).replace("'added'", &format!("'n{}'", nodes + 1));
     // The load is light, so a fault finds a snapshot or a checkpoint to strike only if the members make many.
-    let needs_snapshots = faults.contains("snapshot") || faults.contains("log_restarted");
+    let needs_snapshots = faults.contains("snapshot") || AGAINST_SNAPSHOTS.iter().any(|fault| faults.contains(fault));
     // Drills do not log in.
     let users = if faults.contains("drill") { Users::default() } else { Users::draw(&mut draw, false) };
     let load = Load {
@@ -256,11 +259,11 @@ fn incidents(draw: &mut Draw, Election(ms): Election) -> (Vec<String>, u64) {
     let mut faults = Vec::new();
     let mut end_ms = 0;
     for _ in 0..INCIDENTS_PER_RUN {
-        let (length, first, seconds) = left.swap_remove(draw.below(left.len() as u64) as usize);
+        let (length, first, candidates) = left.swap_remove(draw.below(left.len() as u64) as usize);
         let from_ms = end_ms + CALM * ms + draw.below(ms);
         end_ms = from_ms + length * ms;
         faults.push(format!("{first}, at_ms = [{from_ms}], keep_quorum = false"));
-        for second in draw.one_of(seconds).split_terminator("; ") {
+        for second in draw.one_of(candidates).split_terminator("; ") {
             if let Some((lag, second)) = second.strip_prefix('+').and_then(|rest| rest.split_once(' ')) {
                 let lag_ms: u64 = scaled(lag, Election(ms)).parse().expect("a number of election timeouts");
                 faults.push(format!("{second}, at_ms = [{}], keep_quorum = false", from_ms + lag_ms));

@@ -108,6 +108,16 @@ mod tests {
     }
 
     #[test]
+    fn a_learner_that_stays_leaves_room_for_another_one() {
+        let texts = (0..500).map(incidents::draw);
+        let with_learner: Vec<_> = texts.filter(|text| text.contains("'replace_member', as = 'learner'")).collect();
+        assert!(!with_learner.is_empty());
+        for text in with_learner {
+            assert!(text.contains("learners_max = 2"), "{text}");
+        }
+    }
+
+    #[test]
     fn a_single_node_gets_no_partition() {
         let single: Vec<_> = (0..5_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
         assert!(single.len() > 100);
