@@ -500,3 +500,14 @@ fn no_reader_fails_on_damaged_input() {
         "some inputs are valid, and some not: {text}"
     );
 }
+
+#[test]
+fn power_makes_the_folder_of_its_report_before_it_measures() {
+    let folder = folder("power");
+    fs::write(folder.join("reports"), "").expect("it can be written");
+    let output = Command::new(simulator()).args(["power", "--seeds", "1"]).current_dir(&folder).output();
+    let output = output.expect("the simulator starts");
+    assert_eq!(output.status.code(), Some(64));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("reports: cannot create the folder"), "{output:?}");
+    assert!(output.stdout.is_empty(), "{output:?}");
+}

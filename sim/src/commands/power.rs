@@ -19,6 +19,7 @@ use super::common::{child, in_parallel, parse_time, try_one, usage_error};
 
 const SWARM: &str = "scenarios/mixed/swarm.toml";
 const CALM: &str = "scenarios/mixed/calm.toml";
+const REPORTS: &str = "reports";
 const REPORT: &str = "reports/power.md";
 const LINE_COLUMNS_MAX: usize = 120;
 const SHRUNK: &str = "reports/shrink.md";
@@ -78,7 +79,14 @@ pub fn main(args: &Args) -> u8 {
     let is_measured = |bug: &InjectedBug| !bug.needs_comparison() && bug.storm().is_none();
     let all: Vec<_> = InjectedBug::value_variants().iter().copied().filter(is_measured).collect();
     let bugs = if args.bugs.is_empty() { &all } else { &args.bugs };
-    let (mut rows, mut failure) = (BTreeMap::new(), None);
+    // The measurement takes minutes, so a folder that cannot be made must be reported before it.
+    if (args.shrink || args.bugs.is_empty())
+        && let Err(error) = fs::create_dir_all(REPORTS)
+    {
+        return usage_error(format!("{REPORTS}: cannot create the folder for the report: {error}"));
+    }
+    let mut rows = BTreeMap::new();
+    let mut failure = None;
     let work = |(_, bug): &(usize, InjectedBug)| measure(*bug, args.seeds);
     in_parallel(args.jobs, bugs.iter().copied().enumerate(), work, |(at, _), row| match row {
         Ok(row) => {
