@@ -21,7 +21,7 @@ pub const NODE_EVENTS: &[(&str, &str)] = &[
     ("committed", "The member's commit index has advanced."),
     ("applied", "The member has applied a committed entry to its store."),
     ("acknowledged", "The member tells a client that its write has succeeded."),
-    ("rejected", "The member tells a client that its request has failed."),
+    ("rejected", "The member tells a client that a write which had passed the first checks has failed."),
     ("read_confirmed", "A quorum has confirmed the leader, so linearizable reads can proceed (ReadIndex)."),
     ("segment_started", "The member has started a new WAL segment."),
     ("peer_connected", "The member has opened the stream on which it receives a peer's messages."),

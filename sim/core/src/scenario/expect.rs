@@ -169,7 +169,9 @@ impl Bounds {
             latency_ms: fields.number("latency_ms", doc, 1..=DAY_MS, LATENCY_MS),
             failed_calls: {
                 let doc = "The run fails if more than this many calls fail or get no answer. By default there is no \
-                           limit.";
+                           limit. Correct refusals, such as `key not found`, do not count. Neither do errors after \
+                           which etcd's clients retry by themselves: the call was not sent for lack of a connection, \
+                           a read got `Unavailable`, or the client must log in again.";
                 fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
             },
             is_exact: fields.flag("exact", EXACT_DOC, false),

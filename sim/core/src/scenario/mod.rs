@@ -216,8 +216,9 @@ const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, wh
 const EXPECT_DOC: &str = "A run in which nothing happened proves nothing, so this table says what must happen. A run \
                           with too few calls, faults or events is undecided, and its report says what to change.";
 const BOUNDS_DOC: &str = "This table limits how slow the cluster is allowed to be, and a run that exceeds a bound \
-    fails. With slow links or disks, raise the bounds and `cluster.election_ms`. A scenario with `programs` cannot \
-    have this table.";
+    fails. With slow links or disks, raise the bounds and `cluster.election_ms`. Low `cluster.limits` can need \
+    higher bounds, too. For example, with `step_work_max = 1` a physical compaction takes one turn for each record. A \
+    scenario with `programs` cannot have this table.";
 
 /// The fields that a swarm generates at random.
 const DRAWN: [&str; 16] = [

@@ -95,7 +95,8 @@ const WATCHES_DOC: &str = "Each watching client has this many watches, which sha
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
 const REQUIRE_LEADER_DOC: &str = "This share of the calls uses etcd's require-leader option, so a member that knows \
-     no leader must reject them at once.";
+     no leader must reject them at once. A member that has just started waits for its first leader instead, \
+     because etcd does not serve clients before that.";
 const RANGE_STREAM_DOC: &str = "This share of the linearizable range reads uses the `RangeStream` call.";
 const FRAGMENT_DOC: &str = "This share of the watching clients lets the member split a large revision into fragments.";
 const MIX_DOC: &str = "This table has the weight of each kind of call: a kind with twice the weight is called twice \
