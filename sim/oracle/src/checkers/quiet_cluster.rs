@@ -7,7 +7,8 @@
 //! fault has begun or ended, no packet was lost, no process has started or ended, and no operator is at work. In a
 //! quiet cluster:
 //! - There is no election, and no connection between members ends or begins.
-//! - Every message arrives once, in order, and within an election timeout.
+//! - Every message arrives once, in order, and within an election timeout. This is not checked if the scenario has
+//!   made the queues to peers so short that its load can fill them, because a member then drops messages.
 //! - A leader sends no entry twice and no snapshot, and no append is rejected. This is not checked if the scenario's
 //!   limits make followers drop entries, or the leader forget them.
 //!
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use detcd_history::{
     Event, Maintenance, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped,
-    node::{Index, MemberId, MessageKind, NodeEvent, Role, Term},
+    node::{Index, Limits, MemberId, MessageKind, NodeEvent, Role, Term},
 };
 
 use super::{
@@ -44,6 +45,8 @@ pub struct QuietCluster {
     /// The time after a disturbance in which silent connections are replaced, and the elections that follow end.
     settling_ns: u64,
     may_resend: bool,
+    /// Whether the load alone can fill a member's queue to a peer.
+    may_drop: bool,
     /// The delays, if they are constant.
     exact: Option<Delays>,
     active_trials: u64,
@@ -140,10 +143,12 @@ impl QuietCluster {
     pub fn new(config: &CheckerConfig) -> QuietCluster {
         let limits = &config.limits;
         let byte_limits = [limits.pending_writes_bytes_max, limits.log_tail_bytes, limits.peer_queue_bytes_max as u64];
+        let is_queue_lowered = limits.peer_queue_bytes_max < Limits::DEFAULT.peer_queue_bytes_max;
         QuietCluster {
             election_ns: config.election_ms * 1_000_000,
             settling_ns: (config.peer_silence_ms() + 2 * SETTLED * config.election_ms) * 1_000_000,
             may_resend: byte_limits.iter().any(|bytes| *bytes < config.load_bytes),
+            may_drop: is_queue_lowered && (limits.peer_queue_bytes_max as u64) < config.load_bytes,
             exact: config.is_exact.then_some(config.delays),
             active_trials: 0,
             healthy: Vec::new(),
@@ -238,6 +243,9 @@ impl QuietCluster {
                     self.quiet = Quiet::default();
                     return Ok(NOTHING);
                 }
+                if self.may_drop {
+                    return Ok(NOTHING);
+                }
                 link.in_flight.push_back(InFlight { sent_at: now, message: (kind, term, index) });
                 self.check_oldest(now, [own, to])
             }
@@ -281,7 +289,7 @@ impl QuietCluster {
         let in_flight = &mut self.quiet.links.entry([from, to]).or_default().in_flight;
         match in_flight.pop_front_if(|oldest| oldest.message == message) {
             Some(_) => Ok(CHECKED),
-            None if is_early || !is_from_member => Ok(NOTHING),
+            None if is_early || !is_from_member || self.may_drop => Ok(NOTHING),
             None if let Some(oldest) = in_flight.front() => {
                 oldest.violation([from, to], format!("a later {} arrives first", message.0))
             }

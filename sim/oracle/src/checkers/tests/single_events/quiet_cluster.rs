@@ -29,6 +29,18 @@ fn every_message_arrives_once_and_in_order() {
 }
 
 #[test]
+fn a_message_may_be_lost_only_if_the_load_can_fill_the_queue() {
+    let lost = |queue_bytes| {
+        let story = Story::of_quiet_voters(3).with(|config| config.limits.peer_queue_bytes_max = queue_bytes);
+        let both = sends(sends(story, MessageKind::Append, 5, 1), MessageKind::Heartbeat, 0, 0);
+        arrives(both, MessageKind::Heartbeat, 0)
+    };
+    // The load has 1,000 bytes.
+    lost(1_000).breaks(QUIET, "every message to arrive");
+    lost(999).at(2, NodeEvent::PeerLost { peer: MemberId(1) }).breaks(QUIET, "its connections to stay open");
+}
+
+#[test]
 fn no_entry_is_sent_twice() {
     let probed = Story::of_quiet_voters(3).messages(&[2], 1, MessageKind::AppendResponse, 5);
     // The leader may have repeated its probe just before the answer.
