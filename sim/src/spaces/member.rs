@@ -5,20 +5,15 @@ use detcd_core::{
     consensus::Message,
     event::{MessageKind, NodeEvent, Role},
     image::{self, Reader},
-    limits::{self, Limits},
-    replica::{Config, Input, Output, Peers, Proposal, Recovered, Replica, bootstrap_log},
-    state_machine::{
-        command::{Caller, Command, Put},
-        membership::{self, ConfChange},
-    },
-    types::{Index, LeaseId, MemberId, Millis, Term, Ticket, TraceId},
+    limits,
+    replica::{Config, Input, Output, Recovered, Replica, bootstrap_log},
+    state_machine::membership::{self, ConfChange},
+    test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, proposal_of, put},
+    types::{Index, MemberId, Millis, Term, Ticket},
 };
 use detcd_history::NodeNumber;
 use detcd_node::driver::Step;
-use detcd_sim_core::{
-    engine::batch_disk::{BatchDisk, Survivors},
-    injected_bugs::{Broken, InjectedBug},
-};
+use detcd_sim_core::injected_bugs::{Broken, InjectedBug};
 use detcd_world::seed::Seed;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -89,22 +84,14 @@ fn described(id: u64) -> membership::Member {
 
 fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
     let config = Config {
-        id,
         name: format!("n{id}"),
         client_urls: vec![format!("http://n{id}:2379")],
-        cluster_version: "3.6.0".into(),
-        heartbeat_ms: limits::HEARTBEAT_MS,
         election_ms: ELECTION_TICKS * limits::HEARTBEAT_MS,
-        request_bytes_max: limits::REQUEST_BYTES_MAX,
-        limits: Limits::DEFAULT,
-        watch_progress_ms: limits::WATCH_PROGRESS_MS,
-        lease_checkpoint_ms: None,
         // The strict reconfiguration check is off, because it would only keep some orders of events from being
         // explored.
         strict_reconfig_check: false,
-        pre_vote: true,
-        learners_max: 1,
         seed: starts,
+        ..config(id.0)
     };
     Replica::new(config, recovered)
 }
@@ -203,9 +190,8 @@ impl Running {
     }
 
     fn sync(&mut self) -> Result<(), String> {
-        let batch = self.member.disk.awaited().next().expect("the member waits for a batch");
-        self.member.disk.complete(batch);
-        self.iterate(Input::Persisted(batch))
+        let persisted = self.member.disk.sync(1).expect("the member waits for a batch");
+        self.iterate(persisted)
     }
 
     fn crash(&mut self, survivors: Survivors) -> Result<(), String> {
@@ -222,21 +208,14 @@ impl Running {
     }
 
     fn call(&mut self, request: Request, committed: Index) -> Result<(), String> {
-        let (trace, peers) = (TraceId(0), Peers::default());
-        let change = |ticket, change| Input::ConfChange { ticket: Ticket(ticket), trace, change, peers };
         let input = match request {
-            Request::Put => {
-                let (key, value, lease) = ("k".into(), "v".into(), LeaseId(0));
-                let put = Put { key, value, lease, previous: false, ignore_value: false, ignore_lease: false };
-                let command = Command::Put(put).encode();
-                Input::Propose(Proposal { ticket: Ticket(1), trace, caller: Caller::default(), command })
-            }
+            Request::Put => proposal_of(1, put("k".into(), "v".into())),
             Request::Read => {
                 self.member.read_needs = Some(committed);
                 Input::Read { ticket: Ticket(2) }
             }
-            Request::Remove(place) => change(3, ConfChange::Remove(MemberId(u64::from(place) + 1))),
-            Request::Add => change(4, ConfChange::Add(described(4))),
+            Request::Remove(place) => conf_change(3, ConfChange::Remove(MemberId(u64::from(place) + 1)), &[]),
+            Request::Add => conf_change(4, ConfChange::Add(described(4)), &[]),
         };
         self.iterate(input)
     }
@@ -265,18 +244,18 @@ impl Running {
                 self.replica = broken.replica;
             }
         }
-        outputs.into_iter().try_for_each(|output| self.carry_out(output, &before))
+        outputs.into_iter().try_for_each(|output| self.handle_output(output, &before))
     }
 
     fn voters(&self) -> Vec<MemberId> {
         self.replica.state_machine().membership.configuration().voters
     }
 
-    fn carry_out(&mut self, output: Output, voters_before: &[MemberId]) -> Result<(), String> {
+    fn handle_output(&mut self, output: Output, voters_before: &[MemberId]) -> Result<(), String> {
+        let Some(output) = carry_out(output, &mut self.member.disk) else { return Ok(()) };
         let (id, status) = (self.id(), self.replica.status());
         match output {
             Output::Send(message) => return self.send(message),
-            Output::Persist(batch) => self.member.disk.begin(batch, None),
             Output::Halt(halt) => return Err(format!("halts: {halt}")),
             Output::Removed | Output::Stopped => self.member.has_ended = true,
             Output::ReadReady { result, .. } => {

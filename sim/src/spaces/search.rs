@@ -20,8 +20,8 @@ use std::{
     rc::Rc,
 };
 
-use detcd_core::{consensus::Message, event::MessageKind, image, types::Index};
-use detcd_sim_core::{engine::batch_disk::Survivors, injected_bugs::InjectedBug};
+use detcd_core::{consensus::Message, event::MessageKind, image, test_driver::Survivors, types::Index};
+use detcd_sim_core::injected_bugs::InjectedBug;
 
 use super::{
     Request, Space,

@@ -2,12 +2,9 @@ use super::*;
 use crate::{
     image::Mask,
     limits::{self, Limits},
-    replica::{Config, Output, Proposal, bootstrap_log},
-    state_machine::{
-        command::{Caller, Command, Put},
-        membership::Member,
-    },
-    types::{LeaseId, Millis, Ticket, TraceId},
+    replica::{Config, Output, bootstrap_log},
+    test_driver::{config, initial_member, proposal_of, put},
+    types::Millis,
 };
 
 const BOUNDS: Bounds = Bounds { bytes: 1 << 20, time: Duration::from_secs(60) };
@@ -22,25 +19,9 @@ struct Recorded {
 
 impl Recorded {
     fn new(mask: Option<Mask>) -> Recorded {
-        let member = Member::initial("m", vec!["http://m:2380".into()], "");
-        let config = Config {
-            id: member.id,
-            name: "m".into(),
-            client_urls: Vec::new(),
-            cluster_version: "3.6.0".into(),
-            heartbeat_ms: limits::HEARTBEAT_MS,
-            election_ms: limits::ELECTION_MS,
-            request_bytes_max: limits::REQUEST_BYTES_MAX,
-            // This limit makes each put a long command.
-            limits: Limits { step_work_max: 1, ..Limits::DEFAULT },
-            watch_progress_ms: limits::WATCH_PROGRESS_MS,
-            lease_checkpoint_ms: None,
-            strict_reconfig_check: true,
-            pre_vote: true,
-            learners_max: 1,
-            seed: 1,
-        };
-        let replica = Replica::new(config, bootstrap_log(&[member]));
+        // This limit makes each put a long command.
+        let limits = Limits { step_work_max: 1, ..Limits::DEFAULT };
+        let replica = Replica::new(Config { limits, ..config(1) }, bootstrap_log(&[initial_member(1)]));
         let mut recorded = Recorded { tape: Tape::new(&replica, BOUNDS, mask), replica, now: Duration::ZERO };
         recorded.wait(1);
         recorded
@@ -71,12 +52,7 @@ impl Recorded {
     }
 
     fn put(&mut self, count: u64) {
-        for ticket in (0..count).map(Ticket) {
-            let (key, value, lease) = ("key".into(), VALUE.repeat(400).into(), LeaseId(0));
-            let put = Put { key, value, lease, previous: false, ignore_value: false, ignore_lease: false };
-            let (caller, command) = (Caller::default(), Command::Put(put).encode());
-            self.step(Input::Propose(Proposal { ticket, trace: TraceId(0), caller, command }));
-        }
+        (0..count).for_each(|ticket| self.step(proposal_of(ticket, put("key".into(), VALUE.repeat(400).into()))));
     }
 
     fn recording(&self) -> Vec<u8> {

@@ -3,8 +3,8 @@ use bytes::Bytes;
 use detcd_core::{
     event::NodeEvent,
     format::wal::{HardState, Metadata, Reader, Record, Writer},
-    limits::{self, Limits},
     replica::{Config, Input, Output, Recovered, Replica},
+    test_driver::config,
     types::{Index, Term},
 };
 use raft::eraftpb::Entry;
@@ -58,22 +58,7 @@ impl<'a> Log<'a> {
 
     /// Starts a replica from this log. Returns the replica and its applied index.
     pub fn replay(&self) -> (Replica, Index) {
-        let config = Config {
-            id: self.metadata().member,
-            name: "n1".into(),
-            client_urls: Vec::new(),
-            cluster_version: "3.6.0".into(),
-            heartbeat_ms: limits::HEARTBEAT_MS,
-            election_ms: limits::ELECTION_MS,
-            limits: Limits::DEFAULT,
-            request_bytes_max: limits::REQUEST_BYTES_MAX,
-            watch_progress_ms: limits::WATCH_PROGRESS_MS,
-            lease_checkpoint_ms: None,
-            strict_reconfig_check: true,
-            pre_vote: true,
-            learners_max: 1,
-            seed: 1,
-        };
+        let config = Config { name: "n1".into(), client_urls: Vec::new(), seed: 1, ..config(self.metadata().member.0) };
         let (mut replica, mut out) = (Replica::new(config, self.recovered()), Vec::new());
         replica.step(Input::InboxEmpty, &mut out);
         let mut applied = Index(0);

@@ -5,27 +5,20 @@ use detcd_core::{
     consensus::Message,
     limits::{self, Limits},
     proto::raftpb,
-    replica::{Config, Input, LongCommand, Output, Peers, Proposal, Replica, Snapshot, bootstrap_log},
-    state_machine::{
-        command::{Caller, Command},
-        membership::{ConfChange, Member as MemberInfo},
-    },
-    types::{Index, MemberId, Millis, StreamId, Term, Ticket, TraceId},
+    replica::{Config, Input, LongCommand, Output, Replica, Snapshot, bootstrap_log},
+    state_machine::{command::Command, membership::ConfChange},
+    test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, initial_member, proposal_of},
+    types::{Index, MemberId, Millis, StreamId, Term, Ticket},
     watch,
 };
 
-use crate::{
-    batch_disk::{BatchDisk, Survivors},
-    show::Names,
-};
+use crate::show::Names;
 
 #[derive(Default)]
 struct Member {
     /// The member's replica, or `None` while it is not running.
     replica: Option<Replica>,
     disk: BatchDisk,
-    /// Received snapshots that the replica has neither adopted nor dropped yet.
-    received: BTreeMap<Index, Snapshot>,
     /// The outputs that were collected since `hold`. `None` if the member is not being held.
     held: Option<Vec<Output>>,
     long_command: Option<LongCommand>,
@@ -63,7 +56,7 @@ pub struct Cluster {
 impl Cluster {
     /// A new cluster that has bootstrapped. `tail_bytes` is the size of applied entries that a member keeps in memory.
     pub fn new(count: u64, tail_bytes: u64) -> Cluster {
-        let initial_members: Vec<_> = (1..=count).map(member_info).collect();
+        let initial_members: Vec<_> = (1..=count).map(initial_member).collect();
         let log = bootstrap_log(&initial_members);
         let member = |id| (id, Member { disk: BatchDisk::new(log.clone()), ..Member::default() });
         let mut cluster = Cluster {
@@ -104,26 +97,10 @@ impl Cluster {
 
     /// Starts a member. A member that has never run starts with empty files.
     pub fn start(&mut self, id: u64) {
-        let tail_bytes = self.tail_bytes;
+        let limits = Limits { log_tail_bytes: self.tail_bytes, ..Limits::DEFAULT };
         let member = self.members.entry(id).or_default();
         member.starts += 1;
-        let MemberInfo { name, client_urls, .. } = member_info(id);
-        let config = Config {
-            id: MemberId(id),
-            name,
-            client_urls,
-            cluster_version: "3.6.0".into(),
-            heartbeat_ms: limits::HEARTBEAT_MS,
-            election_ms: limits::ELECTION_MS,
-            request_bytes_max: limits::REQUEST_BYTES_MAX,
-            limits: Limits { log_tail_bytes: tail_bytes, ..Limits::DEFAULT },
-            watch_progress_ms: limits::WATCH_PROGRESS_MS,
-            lease_checkpoint_ms: None,
-            strict_reconfig_check: true,
-            pre_vote: true,
-            learners_max: 1,
-            seed: member.starts << 8 | id,
-        };
+        let config = Config { limits, seed: member.starts << 8 | id, ..config(id) };
         member.replica = Some(Replica::new(config, member.disk.durable.clone()));
         self.input(id, Input::InboxEmpty);
     }
@@ -133,7 +110,6 @@ impl Cluster {
     pub fn crash(&mut self, id: u64, lost: usize) {
         let member = self.member(id);
         member.replica = None;
-        member.received.clear();
         member.disk.crash(Survivors::default());
         let durable = &mut member.disk.durable;
         durable.entries.truncate(durable.entries.len() - lost);
@@ -191,16 +167,7 @@ impl Cluster {
 
     pub fn propose(&mut self, id: u64, command: Command) {
         self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        self.input(
-            id,
-            Input::Propose(Proposal {
-                ticket,
-                trace: TraceId(0),
-                caller: Caller::default(),
-                command: command.encode(),
-            }),
-        );
+        self.input(id, proposal_of(self.tickets, command));
     }
 
     pub fn read(&mut self, id: u64) {
@@ -212,17 +179,7 @@ impl Cluster {
     /// Requests a conf change while all members are connected.
     pub fn conf_change(&mut self, id: u64, change: ConfChange) {
         self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        let all: Vec<_> = self.members.keys().map(|id| MemberId(*id)).collect();
-        self.input(
-            id,
-            Input::ConfChange {
-                ticket,
-                trace: TraceId(0),
-                change,
-                peers: Peers { connected: all.clone(), healthy: all },
-            },
-        );
+        self.input(id, conf_change(self.tickets, change, &self.ids()));
     }
 
     pub fn transfer(&mut self, id: u64, to: u64) {
@@ -260,8 +217,8 @@ impl Cluster {
         let count = snapshots.len();
         for SnapshotInFlight { message, snapshot, .. } in snapshots {
             if delivered {
-                let earlier = self.member(to).received.insert(snapshot.0.applied(), snapshot.clone());
-                assert!(earlier.is_none(), "there is one snapshot of an index at a time");
+                let is_stored = self.member(to).disk.receive(&snapshot);
+                assert!(is_stored, "there is one snapshot of an index at a time");
                 self.input(to, Input::Snapshot { message, snapshot });
             }
             if is_answered {
@@ -304,14 +261,10 @@ impl Cluster {
 
     /// Completes the member's pending disk writes in order, until `count` batches with `sync` have become durable.
     pub fn persist(&mut self, id: u64, count: usize) {
-        if self.stalled.contains(&id) {
-            return;
-        }
-        let disk = &mut self.member(id).disk;
-        let last = disk.awaited().take(count).last();
-        if let Some(persist) = last {
-            disk.complete(persist);
-            self.input(id, Input::Persisted(persist));
+        if !self.stalled.contains(&id)
+            && let Some(persisted) = self.member(id).disk.sync(count)
+        {
+            self.input(id, persisted);
         }
     }
 
@@ -378,8 +331,12 @@ impl Cluster {
             self.trace += &format!("{id} {line}\n");
         }
         self.record.push(format!("{id} {output:?}"));
-        match output {
-            Output::Send(message) => {
+        let disk = &mut self.member(id).disk;
+        if let Output::DropSnapshot { index } = &output {
+            assert!(disk.received.contains_key(index), "a member drops only a snapshot that it has");
+        }
+        match carry_out(output, disk) {
+            Some(Output::Send(message)) => {
                 assert_eq!(message.from(), MemberId(id), "a member sends messages in its own name only");
                 let (to, mut bytes) = (message.to().0, Vec::new());
                 message.encode(&mut bytes);
@@ -389,24 +346,12 @@ impl Cluster {
                     self.links.entry((id, to)).or_default().push_back(bytes);
                 }
             }
-            Output::SendSnapshot { message, snapshot } => {
+            Some(Output::SendSnapshot { message, snapshot }) => {
                 let to = message.to().0;
                 self.snapshots.push(SnapshotInFlight { from: id, to, message, snapshot });
             }
-            Output::DropSnapshot { index } => assert!(self.member(id).received.remove(&index).is_some()),
-            Output::Persist(batch) => {
-                let Member { disk, received, .. } = self.member(id);
-                let snapshot = batch.snapshot.as_ref().and_then(|record| received.remove(&record.index));
-                disk.begin(batch, snapshot);
-            }
-            Output::Apply(command) => self.member(id).long_command = Some(command),
+            Some(Output::Apply(command)) => self.member(id).long_command = Some(command),
             _ => {}
         }
     }
-}
-
-pub fn member_info(id: u64) -> MemberInfo {
-    let mut info = MemberInfo::initial(&format!("m{id}"), vec![format!("http://m{id}:2380")], "token");
-    (info.id, info.client_urls) = (MemberId(id), vec![format!("http://m{id}:2379")]);
-    info
 }

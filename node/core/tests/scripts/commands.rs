@@ -36,14 +36,15 @@ use detcd_core::{
     limits,
     mvcc::{KeyRange, RangeEnd},
     state_machine::{
-        command::{Command, Delete, Put},
+        command::{Command, Delete},
         membership::{ConfChange, Member},
     },
-    types::{LeaseId, MemberId, Revision, WatchId},
+    test_driver::{initial_member, put},
+    types::{MemberId, Revision, WatchId},
     watch::{Create, Filter, Request},
 };
 
-use crate::cluster::{Cluster, member_info};
+use crate::cluster::Cluster;
 
 /// The result of a script.
 pub struct Script {
@@ -201,7 +202,7 @@ fn status(cluster: &mut Cluster) {
 }
 
 fn conf_change(word: &str, id: u64) -> ConfChange {
-    let unnamed = || Member { name: String::new(), client_urls: Vec::new(), ..member_info(id) };
+    let unnamed = || Member { name: String::new(), client_urls: Vec::new(), ..initial_member(id) };
     match word {
         "add" => ConfChange::Add(unnamed()),
         "add-learner" => ConfChange::Add(Member { is_learner: true, ..unnamed() }),
@@ -220,11 +221,6 @@ fn command(words: &[&str]) -> Command {
         ["delete", key] => Command::Delete(Delete { range: single(key), previous: false }),
         _ => panic!("{words:?} is not a command of the state machine"),
     }
-}
-
-pub fn put(key: Bytes, value: Bytes) -> Command {
-    let lease = LeaseId(0);
-    Command::Put(Put { key, value, lease, previous: false, ignore_value: false, ignore_lease: false })
 }
 
 fn bytes(text: &str) -> Bytes {

@@ -13,10 +13,6 @@
 //!
 //! After a change of behaviour, `DETCD_REWRITE=1 cargo test --test scripts` replaces the expected outputs
 //! by the current ones. Review the diff.
-// The simulator's disk is included by path, because this crate cannot depend on the simulator, which depends on it.
-#[expect(dead_code, reason = "scripts make no checkpoints")]
-#[path = "../../../../sim/core/src/engine/batch_disk.rs"]
-mod batch_disk;
 mod cluster;
 mod commands;
 mod show;
@@ -29,6 +25,7 @@ use detcd_core::{
     mvcc::RangeOptions,
     proto::raftpb,
     state_machine::command::{Command, Range},
+    test_driver::put,
     types::Index,
 };
 
@@ -99,7 +96,7 @@ fn a_follower_that_is_behind_receives_entries_in_messages_of_limited_size() {
     cluster.isolate(2);
     let value = Bytes::from(vec![b'x'; 60_000]);
     for _ in 0..50 {
-        cluster.propose(1, commands::put(Bytes::from_static(b"a"), value.clone()));
+        cluster.propose(1, put(Bytes::from_static(b"a"), value.clone()));
         cluster.stabilize(&[1, 3]);
     }
     cluster.join();
@@ -115,7 +112,7 @@ fn a_range_may_be_in_the_log_but_no_command_that_is_too_large() {
     let mut cluster = Cluster::new(3, limits::LOG_TAIL_BYTES);
     commands::elect(&mut cluster, 1);
     let (before, _) = cluster.durable(1);
-    cluster.propose(2, commands::put(Bytes::from_static(b"a"), vec![0; limits::REQUEST_BYTES_MAX].into()));
+    cluster.propose(2, put(Bytes::from_static(b"a"), vec![0; limits::REQUEST_BYTES_MAX].into()));
     assert!(cluster.trace.contains("too large"), "{}", cluster.trace);
     let range =
         Range { range: commands::single("a"), options: RangeOptions::default(), keys_only: false, serializable: false };
@@ -132,7 +129,7 @@ fn a_snapshot_that_does_not_match_its_message_is_dropped() {
         let mut cluster = Cluster::new(3, 0);
         commands::elect(&mut cluster, 1);
         cluster.isolate(3);
-        cluster.propose(1, commands::put(Bytes::from_static(b"a"), Bytes::from_static(b"1")));
+        cluster.propose(1, put(Bytes::from_static(b"a"), Bytes::from_static(b"1")));
         for _ in 0..20 {
             cluster.tick(1);
             cluster.tick(2);

@@ -3,7 +3,6 @@
 //! simulator.
 //!
 //! This module may use every other module except `report`.
-pub mod batch_disk;
 pub mod earlier_release;
 mod fast;
 pub mod injector;

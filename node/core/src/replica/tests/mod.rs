@@ -7,10 +7,11 @@ use crate::{
     format::wal::HardState,
     limits::{APPEND_BYTES_MAX, Limits, PENDING_WRITES_BYTES_MAX, UNCOMMITTED_BYTES_MAX},
     state_machine::{
-        command::{Caller, Put},
+        command::Put,
         membership::{ConfChange, ConfChangeError, Member},
     },
-    types::{Index, LeaseId, Term, TraceId},
+    test_driver::{BatchDisk, carry_out, conf_change, config, initial_member, proposal_of, put},
+    types::{Index, LeaseId, Term},
 };
 
 mod congestion;
@@ -28,9 +29,8 @@ pub(super) struct TestMember {
     now: u64,
     /// Messages that were sent and not delivered yet.
     pub sent: Vec<eraftpb::Message>,
-    /// Batches that are not durable yet.
-    pub writing: VecDeque<Persist>,
-    /// All other outputs.
+    disk: BatchDisk,
+    /// All other outputs that [`carry_out`] has returned.
     pub outputs: Vec<Output>,
     /// Whether long commands are kept in `long_commands`. Otherwise they are applied at once.
     keeps_long_commands: bool,
@@ -40,44 +40,17 @@ pub(super) struct TestMember {
 /// The members 1 to `count` of a new cluster. Member 1 is at position 0.
 pub(super) fn cluster(count: u64) -> Vec<TestMember> {
     let initial_members: Vec<_> = (1..=count).map(initial_member).collect();
-    let start = |id| {
-        let replica = Replica::new(config(id), bootstrap_log(&initial_members));
-        TestMember {
-            replica,
-            now: 0,
-            sent: Vec::new(),
-            writing: VecDeque::new(),
-            outputs: Vec::new(),
-            keeps_long_commands: false,
-            long_commands: Vec::new(),
-        }
+    let log = bootstrap_log(&initial_members);
+    let start = |id| TestMember {
+        replica: Replica::new(config(id), log.clone()),
+        now: 0,
+        sent: Vec::new(),
+        disk: BatchDisk::new(log.clone()),
+        outputs: Vec::new(),
+        keeps_long_commands: false,
+        long_commands: Vec::new(),
     };
     (1..=count).map(start).collect()
-}
-
-fn config(id: u64) -> Config {
-    Config {
-        id: MemberId(id),
-        name: format!("m{id}"),
-        client_urls: vec![format!("http://m{id}:2379")],
-        cluster_version: "3.6.0".into(),
-        heartbeat_ms: limits::HEARTBEAT_MS,
-        election_ms: limits::ELECTION_MS,
-        request_bytes_max: limits::REQUEST_BYTES_MAX,
-        limits: Limits::DEFAULT,
-        watch_progress_ms: limits::WATCH_PROGRESS_MS,
-        lease_checkpoint_ms: None,
-        strict_reconfig_check: true,
-        pre_vote: true,
-        learners_max: 1,
-        seed: id,
-    }
-}
-
-fn initial_member(id: u64) -> Member {
-    let mut member = Member::initial(&format!("m{id}"), vec![format!("http://m{id}:2380")], "token");
-    (member.id, member.client_urls) = (MemberId(id), vec![format!("http://m{id}:2379")]);
-    member
 }
 
 impl TestMember {
@@ -86,16 +59,18 @@ impl TestMember {
         let mut out = Vec::new();
         for input in inputs.into_iter().chain([Input::InboxEmpty]) {
             if !self.replica.has_ended {
+                if let Input::Snapshot { snapshot, .. } = &input {
+                    self.disk.receive(snapshot);
+                }
                 self.replica.step(input, &mut out);
             }
         }
         for output in out {
-            match output {
-                Output::Send(message) => self.sent.push(message.0),
-                Output::Persist(batch) => self.writing.push_back(batch),
-                Output::Apply(command) if self.keeps_long_commands => self.long_commands.push(command),
-                Output::Apply(command) => self.step_all([Input::Applied(command.apply())]),
-                other => self.outputs.push(other),
+            match carry_out(output, &mut self.disk) {
+                Some(Output::Send(message)) => self.sent.push(message.0),
+                Some(Output::Apply(command)) if self.keeps_long_commands => self.long_commands.push(command),
+                Some(Output::Apply(command)) => self.step_all([Input::Applied(command.apply())]),
+                other => self.outputs.extend(other),
             }
         }
     }
@@ -108,9 +83,8 @@ impl TestMember {
     /// Completes pending disk writes in order, until `count` batches with `sync` have become durable.
     fn sync(&mut self, count: usize) {
         for _ in 0..count {
-            let Some(at) = self.writing.iter().position(|batch| batch.sync) else { return };
-            let last = self.writing.drain(..=at).next_back().expect("it includes the batch that was found").id;
-            self.step_all([Input::Persisted(last)]);
+            let Some(persisted) = self.disk.sync(1) else { return };
+            self.step_all([persisted]);
         }
     }
 
@@ -137,7 +111,7 @@ impl TestMember {
     }
 
     fn written_bytes(&self) -> u64 {
-        self.writing.iter().flat_map(|batch| &batch.entries).map(|entry| entry.data.len() as u64).sum()
+        self.disk.pending().flat_map(|batch| &batch.entries).map(|entry| entry.data.len() as u64).sum()
     }
 
     /// Returns `(ticket, result)` for each request that has been answered.
@@ -152,37 +126,11 @@ impl TestMember {
 }
 
 fn proposal(ticket: u64, bytes: usize) -> Input {
-    proposal_of(
-        ticket,
-        Command::Put(Put {
-            key: b"k"[..].into(),
-            value: vec![7; bytes].into(),
-            lease: LeaseId(0),
-            previous: false,
-            ignore_value: false,
-            ignore_lease: false,
-        }),
-    )
-}
-
-fn proposal_of(ticket: u64, command: Command) -> Input {
-    Input::Propose(Proposal {
-        ticket: Ticket(ticket),
-        trace: TraceId(0),
-        caller: Caller::default(),
-        command: command.encode(),
-    })
+    proposal_of(ticket, put("k".into(), vec![7; bytes].into()))
 }
 
 fn removal(ticket: u64, id: u64) -> Input {
-    removal_while_connected(ticket, id, &[1, 2, 3])
-}
-
-/// A request to remove the member `id`, made at a member that is connected to the members in `connected`.
-fn removal_while_connected(ticket: u64, id: u64, connected: &[u64]) -> Input {
-    let connected: Vec<_> = connected.iter().copied().map(MemberId).collect();
-    let peers = Peers { healthy: connected.clone(), connected };
-    Input::ConfChange { ticket: Ticket(ticket), trace: TraceId(0), change: ConfChange::Remove(MemberId(id)), peers }
+    conf_change(ticket, ConfChange::Remove(MemberId(id)), &[1, 2, 3])
 }
 
 /// Delivers all messages among these members and makes all their batches durable, until nothing is left to do.
@@ -193,7 +141,7 @@ pub(super) fn exchange(members: &mut [TestMember]) {
             member.sync(usize::MAX);
             messages.append(&mut member.sent);
         }
-        if messages.is_empty() && members.iter().all(|member| !member.writing.iter().any(|batch| batch.sync)) {
+        if messages.is_empty() && members.iter().all(|member| member.disk.awaited().next().is_none()) {
             return;
         }
         for message in messages {
@@ -282,7 +230,7 @@ fn a_leader_with_a_slow_disk_withholds_the_commit_of_a_conf_change() {
         assert!(members[0].sent_commit() < change);
         members[0].sync(1);
     }
-    let commit_is_durable = |member: &TestMember| !member.writing.iter().any(|batch| batch.hard_state.is_some());
+    let commit_is_durable = |member: &TestMember| !member.disk.pending().any(|batch| batch.hard_state.is_some());
     while !commit_is_durable(&members[0]) {
         assert_eq!((members[0].sent_commit() >= change, members[0].answers()), (false, vec![]));
         members[0].sync(1);
@@ -297,8 +245,8 @@ fn a_leader_with_a_slow_disk_withholds_the_commit_of_a_conf_change() {
 fn a_member_is_not_removed_in_the_moment_in_which_its_connection_is_replaced() {
     let mut members = cluster(3);
     elect(&mut members, 0);
-    let unsafe_removal = removal_while_connected(1, 2, &[]);
-    let removal_of_a_dead_member = removal_while_connected(2, 3, &[2]);
+    let unsafe_removal = conf_change(1, ConfChange::Remove(MemberId(2)), &[]);
+    let removal_of_a_dead_member = conf_change(2, ConfChange::Remove(MemberId(3)), &[2]);
     members[0].step_all([unsafe_removal, removal_of_a_dead_member]);
     exchange(&mut members);
     assert_eq!(members[0].answers(), [(1, Err(RequestError::UnhealthyCluster)), (2, Ok(()))]);

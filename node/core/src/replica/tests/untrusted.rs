@@ -297,7 +297,6 @@ fn a_sole_voter_starts_an_election_once_its_log_is_durable() {
 fn a_snapshot_does_not_replace_the_last_committed_entry() {
     let mut member = cluster(3).swap_remove(0);
     member.tick();
-    let applied = member.replica.state_machine.applied();
     let same = Number::Near(0);
     member.receive_snapshot(Template {
         kind: MessageType::MsgSnapshot,
@@ -312,7 +311,8 @@ fn a_snapshot_does_not_replace_the_last_committed_entry() {
         context: Vec::new(),
     });
     member.sync(9);
-    assert!(member.outputs.iter().any(|output| matches!(output, Output::DropSnapshot { index } if *index == applied)));
+    assert!(member.disk.received.is_empty());
+    assert_eq!(member.disk.durable.snapshot.0.applied(), Index(0), "the snapshot is dropped, not installed");
 }
 
 #[test]

@@ -5,15 +5,13 @@ use detcd_core::{
     format::wal::HardState,
     proto::raftpb::{ConfChange, ConfChangeType, EntryType},
     replica::{Recovered, Snapshot},
+    test_driver::BatchDisk,
     types::PersistId,
 };
 use detcd_history::NodeNumber;
 use prost::Message as _;
 
-use crate::{
-    engine::batch_disk::BatchDisk,
-    injected_bugs::{InjectedBug, with_other_value},
-};
+use crate::injected_bugs::{InjectedBug, with_other_value};
 
 /// The bug `SkippedFsync` skips one in this many fsyncs, as it does in the full world.
 const SKIPPED_ONE_IN: u64 = 20;

@@ -1,15 +1,12 @@
 //! A machine with its disk and its process. The process feeds inputs to a replica and executes its outputs.
-use std::{
-    collections::{BTreeMap, VecDeque},
-    mem::take,
-    time::Duration,
-};
+use std::{collections::VecDeque, mem::take, time::Duration};
 
 use detcd_core::{
     event::NodeEvent,
-    replica::{Config, Input, Output, Persist, Recovered, Replica, Snapshot, Status, bootstrap_log},
+    replica::{Config, Input, Output, Recovered, Replica, Snapshot, Status, bootstrap_log},
     state_machine::membership::Member,
-    types::{Index, MemberId, Millis, PersistId},
+    test_driver::{BatchDisk, Survivors, carry_out},
+    types::{MemberId, Millis, PersistId},
 };
 use detcd_history::{Event, ExitKind, NodeNumber, OpId};
 use detcd_node::{config::CLUSTER_VERSION, driver::Step};
@@ -20,11 +17,7 @@ use detcd_world::{
 };
 
 use super::{Due, Process, World, contract::Contract, disk_bugs::DiskBug};
-use crate::{
-    engine::batch_disk::{BatchDisk, Survivors},
-    injected_bugs::InjectedBug,
-    scenario::Scenario,
-};
+use crate::{injected_bugs::InjectedBug, scenario::Scenario};
 
 /// The assumed size of an entry in the WAL.
 const ENTRY_BYTES: u64 = 100;
@@ -62,8 +55,6 @@ pub struct Running {
     is_syncing: bool,
     /// A reference point for the process's drifting clock: `(clock reading, true time of that reading)`.
     clock: (Duration, Duration),
-    /// Snapshots from a leader that are neither installed nor dropped.
-    pub received: BTreeMap<Index, Snapshot>,
     /// A checkpoint that is not written yet. It is written once the commit index on the disk has reached the
     /// checkpoint's index.
     checkpoint: Option<Snapshot>,
@@ -186,7 +177,6 @@ impl World {
             has_turn: false,
             is_syncing: false,
             clock: (Duration::ZERO, self.now),
-            received: BTreeMap::new(),
             checkpoint: None,
         });
         let process = Process { node, number };
@@ -378,8 +368,6 @@ impl World {
                 self.send(process, message);
             }
             Output::SendSnapshot { message, snapshot } => self.send_snapshot(process, message, snapshot),
-            Output::DropSnapshot { index } => drop(self.running(process).map(|it| it.received.remove(&index))),
-            Output::Persist(batch) => self.write(process, batch),
             Output::Apply(command) => {
                 let takes = Duration::from_micros(self.scenario.cluster.computation_us);
                 self.after(takes, Due::Applied(process, Box::new(command)));
@@ -390,15 +378,13 @@ impl World {
             Output::Halt(halt) => self.exit(node, ExitKind::Halted, halt.to_string()),
             Output::Removed => self.exit(node, ExitKind::Removed, "removed".into()),
             Output::Stopped => self.exit(node, ExitKind::Stopped, "asked to".into()),
-            Output::Preview(_) => unreachable!("this world makes no previews"),
-            Output::Discard(_) | Output::Compacted { .. } | Output::LoggedIn(_) => {}
+            other => {
+                let Machine { disk, process: Some(_), .. } = self.machine(node) else { return };
+                if let Some(output) = carry_out(other, disk) {
+                    unreachable!("this world cannot carry out {output:?}");
+                }
+            }
         }
-    }
-
-    fn write(&mut self, process: Process, batch: Persist) {
-        let Machine { disk, process: Some(running), .. } = self.machine(process.node) else { return };
-        let snapshot = batch.snapshot.as_ref().and_then(|record| running.received.remove(&record.index));
-        disk.begin(batch, snapshot);
     }
 
     /// Starts one fsync that covers all waiting batches.

@@ -95,16 +95,13 @@ impl World {
     }
 
     pub(super) fn deliver_snapshot(&mut self, sender: Option<Process>, message: Message, snapshot: Snapshot) {
-        let (to, index) = (message.to(), snapshot.0.applied());
-        let receiver = self.receiver(&message);
-        let files = receiver.and_then(|receiver| self.running(receiver)).map(|running| &mut running.received);
-        let delivered =
-            files.filter(|files| !files.contains_key(&index)).map(|files| files.insert(index, snapshot.clone()));
-        if let Some(receiver) = receiver.filter(|_| delivered.is_some()) {
+        let to = message.to();
+        let receiver = self.receiver(&message).filter(|receiver| self.machine(receiver.node).disk.receive(&snapshot));
+        if let Some(receiver) = receiver {
             self.give(receiver, Input::Snapshot { message, snapshot });
         }
         if let Some(sender) = sender {
-            self.report_snapshot(sender, to, delivered.is_some());
+            self.report_snapshot(sender, to, receiver.is_some());
         }
     }
 }

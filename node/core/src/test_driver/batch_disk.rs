@@ -3,14 +3,12 @@
 //!
 //! Batches become durable in order. Among the batches that are not durable yet, a crash keeps some prefix, plus some
 //! entries of the batch that follows this prefix.
-//!
-//! This file may depend only on the core, because it is also compiled into `node/core/tests/scripts`.
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use detcd_core::{
+use crate::{
     consensus::Entry,
     image,
-    replica::{Persist, Recovered, Snapshot},
+    replica::{Input, Persist, Recovered, Snapshot},
     types::{Index, PersistId, Term},
 };
 
@@ -20,9 +18,11 @@ pub struct BatchDisk {
     pub durable: Recovered,
     /// The batches that are not durable yet. If a batch installs a snapshot, the snapshot is stored beside it.
     pending: VecDeque<(Persist, Option<Snapshot>)>,
+    /// Snapshots from a leader that are neither installed nor dropped.
+    pub received: BTreeMap<Index, Snapshot>,
 }
 
-image!(BatchDisk { durable, pending });
+image!(BatchDisk { durable, pending, received });
 
 /// The part of the unsynced batches that survives a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -34,17 +34,28 @@ pub struct Survivors {
 
 impl BatchDisk {
     pub fn new(durable: Recovered) -> BatchDisk {
-        BatchDisk { durable, pending: VecDeque::new() }
+        BatchDisk { durable, ..BatchDisk::default() }
     }
 
-    pub fn begin(&mut self, batch: Persist, snapshot: Option<Snapshot>) {
+    /// Stores a snapshot from a leader, unless one of the same index is there. Returns whether it was stored.
+    pub fn receive(&mut self, snapshot: &Snapshot) -> bool {
+        let index = snapshot.0.applied();
+        !self.received.contains_key(&index) && self.received.insert(index, snapshot.clone()).is_none()
+    }
+
+    pub(super) fn begin(&mut self, batch: Persist) {
+        let snapshot = batch.snapshot.as_ref().and_then(|record| self.received.remove(&record.index));
         assert_eq!(batch.snapshot.is_some(), snapshot.is_some(), "a batch installs a snapshot that was received");
         self.pending.push_back((batch, snapshot));
     }
 
+    pub fn pending(&self) -> impl DoubleEndedIterator<Item = &Persist> {
+        self.pending.iter().map(|(batch, _)| batch)
+    }
+
     /// The ids of the pending batches that need an fsync. The member waits for these to become durable.
     pub fn awaited(&self) -> impl DoubleEndedIterator<Item = PersistId> {
-        self.pending.iter().filter(|(batch, _)| batch.sync).map(|(batch, _)| batch.id)
+        self.pending().filter(|batch| batch.sync).map(|batch| batch.id)
     }
 
     /// Makes the batch `last` and all earlier batches durable.
@@ -57,6 +68,13 @@ impl BatchDisk {
             self.append(batch.entries);
             self.durable.hard_state = batch.hard_state.unwrap_or(self.durable.hard_state);
         }
+    }
+
+    /// Ends one fsync that covers up to `count` awaited batches. Returns the input that reports it, if there was one.
+    pub fn sync(&mut self, count: usize) -> Option<Input> {
+        let last = self.awaited().take(count).last()?;
+        self.complete(last);
+        Some(Input::Persisted(last))
     }
 
     /// Lists the possible outcomes of a crash at this moment, ordered from the least surviving data to the most.
@@ -73,6 +91,7 @@ impl BatchDisk {
     }
 
     pub fn crash(&mut self, Survivors { batches, entries }: Survivors) {
+        self.received.clear();
         if let Some(last) = batches.checked_sub(1) {
             self.complete(self.pending[usize::from(last)].0.id);
         }
@@ -113,9 +132,8 @@ impl BatchDisk {
 
 #[cfg(test)]
 mod tests {
-    use detcd_core::format::wal::HardState;
-
     use super::*;
+    use crate::format::wal::HardState;
 
     #[test]
     fn a_crash_keeps_any_beginning_of_what_was_written() {
@@ -123,7 +141,7 @@ mod tests {
         for (term, indexes) in [(1, 1..=2), (2, 2..=2)] {
             let entries = indexes.map(|index| Entry { index, term, ..Entry::default() }).collect();
             let hard_state = Some(HardState { term: Term(term), ..HardState::default() });
-            disk.begin(Persist { id: PersistId(term), hard_state, entries, snapshot: None, sync: true }, None);
+            disk.begin(Persist { id: PersistId(term), hard_state, entries, snapshot: None, sync: true });
         }
         let after = |survivors| {
             let mut disk = disk.clone();
