@@ -9,9 +9,11 @@
 //! - `replay` steps the core through recordings of real members.
 //! - `spaces` visits every state of the core within small bounds.
 //! - `fuzz` gives damaged input to the readers of files and messages.
+//! - `power` measures how soon injected bugs are found.
 pub mod cli;
 mod commands;
 mod fuzz;
+mod power;
 #[cfg(target_os = "linux")]
 mod real;
 pub mod replay;

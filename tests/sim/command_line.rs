@@ -508,6 +508,6 @@ fn power_makes_the_folder_of_its_report_before_it_measures() {
     let output = Command::new(simulator()).args(["power", "--seeds", "1"]).current_dir(&folder).output();
     let output = output.expect("the simulator starts");
     assert_eq!(output.status.code(), Some(64));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("reports: cannot create the folder"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("reports/runs: cannot create the folder"), "{output:?}");
     assert!(output.stdout.is_empty(), "{output:?}");
 }

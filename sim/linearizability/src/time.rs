@@ -1,6 +1,7 @@
 //! The times that a history gives its events.
 use std::{mem::discriminant, ops::RangeInclusive};
 
+use jiff::civil::Date;
 use serde_json::Value;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -56,7 +57,10 @@ fn date(text: &str) -> Option<Time> {
     let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
     let [year, month, day] = parts(day, '-', [1000..=9999, 1..=12, 1..=31])?;
     let [hour, minute, second] = parts(clock, ':', [0..=23, 0..=59, 0..=60])?;
-    let seconds = ((days(year, month, day) * 24 + hour) * 60 + minute) * 60 + second;
+    // Only the month is looked up in the calendar, so that a leap second and 30 February are accepted and run over.
+    let month_start = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+    let in_month = (((day - 1) * 24 + hour) * 60 + minute) * 60 + second;
+    let seconds = i128::from(month_start.duration_since(Date::constant(1970, 1, 1)).as_secs()) + in_month;
     let nanos = seconds * NANOS_PER_SECOND + digits(format!("{fraction:0<9}").get(..9)?)?;
     let zone = zone.trim_start().replace(':', "");
     let offset_minutes = match zone.split_at_checked(1) {
@@ -80,14 +84,6 @@ fn digits(text: &str) -> Option<i128> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Converts a date to a consecutive day number. Years begin in March here, so that a leap day is the last day of its
-/// year.
-fn days(year: i128, month: i128, day: i128) -> i128 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let months = (month + 9) % 12;
-    year * 365 + year / 4 - year / 100 + year / 400 + (153 * months + 2) / 5 + day
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,6 +105,9 @@ mod tests {
         check("2026-12-31T23:59:59.9Z", "2027-01-01T00:00:00Z", 100_000_000);
         check("2026-01-01T12:00:00+02:00", "2026-01-01T05:30:01-0430", NANOS_PER_SECOND);
         check("2028-02-28 00:00:00,000", "2028-03-01 00:00:00", 2 * 86_400 * NANOS_PER_SECOND);
+        check("2016-12-31T23:59:60Z", "2017-01-01T00:00:00Z", 0);
+        check("2026-02-30 00:00:00", "2026-03-02 00:00:00", 0);
+        check("9999-12-31T00:00:00Z", "9999-12-31T23:00:00-01", 86_400 * NANOS_PER_SECOND);
         for text in ["", "12:00:01", "NaN", "29-12-26 10:00:00", "2026-12-29T10:00:00 CET", "2026-12-29T10:00:00.é"] {
             assert_eq!(Time::of_text(text), Time::Other(text.to_owned()));
         }

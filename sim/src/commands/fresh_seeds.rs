@@ -4,29 +4,16 @@
 //! 2026 is 20261224000001.
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::civil::date;
+
 /// The number of seeds that are reserved for each day.
 pub const A_DAY: u64 = 999_999;
-const SECONDS_A_DAY: u64 = 86_400;
 
 /// Returns the first seed of this day, in UTC.
 pub fn first(now: SystemTime) -> u64 {
-    let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let (mut year, mut days) = (1970, seconds / SECONDS_A_DAY);
-    let is_leap = |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    while days >= 365 + u64::from(is_leap(year)) {
-        days -= 365 + u64::from(is_leap(year));
-        year += 1;
-    }
-    let february = 28 + u64::from(is_leap(year));
-    let mut month = 1;
-    for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    ((year * 100 + month) * 100 + days + 1) * (A_DAY + 1) + 1
+    let today = date(1970, 1, 1).saturating_add(now.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let digits = (today.year() as u64 * 100 + today.month() as u64) * 100 + today.day() as u64;
+    digits * (A_DAY + 1) + 1
 }
 
 /// Returns the first seed of the day to which this seed belongs.
@@ -39,6 +26,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    const SECONDS_A_DAY: u64 = 86_400;
 
     #[test]
     fn each_day_has_its_seeds() {

@@ -89,10 +89,9 @@ impl LogFile {
 
     /// Returns the name of a rotated file: `detcd.log` becomes `detcd-2026-11-23T04-05-06.007.log`.
     fn old_name(&self, time: SystemTime) -> PathBuf {
-        let (date, [hour, minute, second], micros) = utc(time);
+        let time = format!("{:.3}", utc(time)).replace(':', "-");
         let (stem, extension) = parts(&self.path);
-        let millis = micros / 1_000;
-        self.path.with_file_name(format!("{stem}-{date}T{hour:02}-{minute:02}-{second:02}.{millis:03}{extension}"))
+        self.path.with_file_name(format!("{stem}-{time}{extension}"))
     }
 
     /// Returns the rotated files to delete, because they exceed the limit on their number or on their age.

@@ -15,6 +15,7 @@ use std::{
     time::SystemTime,
 };
 
+use jiff::civil::{DateTime, datetime};
 use serde_json::{Map, Value};
 use tracing::{
     Event, Level, Subscriber,
@@ -167,41 +168,26 @@ impl Visit for Fields {
 
 /// Returns the current time in UTC with microseconds, such as `2026-11-23T04:05:06.000007Z`.
 fn timestamp() -> String {
-    let (date, [hour, minute, second], micros) = utc(SystemTime::now());
-    format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+    format!("{:.6}Z", utc(SystemTime::now()))
 }
 
-/// Splits `time` into `("YYYY-MM-DD", [hour, minute, second], microseconds)`, in UTC.
-fn utc(time: SystemTime) -> (String, [u64; 3], u32) {
-    let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let seconds = time.as_secs();
-    let (year, month, day) = civil(seconds / 86_400);
-    let clock = [seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60];
-    (format!("{year:04}-{month:02}-{day:02}"), clock, time.subsec_micros())
-}
-
-/// Converts a number of days since 1970 to year, month and day. The calculation uses eras of 400 years that begin on
-/// the first of March.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+/// Returns the date and the time of day in UTC. A time before 1970 counts as the start of that year.
+fn utc(time: SystemTime) -> DateTime {
+    datetime(1970, 1, 1, 0, 0, 0, 0).saturating_add(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::civil;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::utc;
 
     #[test]
     fn days_are_converted_to_dates() {
-        assert_eq!(civil(0), (1970, 1, 1));
-        assert_eq!(civil(11_016), (2000, 2, 29));
-        assert_eq!(civil(11_017), (2000, 3, 1));
-        assert_eq!(civil(20_780), (2026, 11, 23));
+        let text = |days: u64, nanos| format!("{:.6}", utc(UNIX_EPOCH + Duration::new(days * 86_400, nanos)));
+        assert_eq!(text(0, 0), "1970-01-01T00:00:00.000000");
+        assert_eq!(text(11_016, 7_000), "2000-02-29T00:00:00.000007");
+        assert_eq!(text(11_017, 999_999_999), "2000-03-01T00:00:00.999999");
+        assert_eq!(text(20_780, 0), "2026-11-23T00:00:00.000000");
     }
 }

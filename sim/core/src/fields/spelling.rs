@@ -1,4 +1,6 @@
 //! Suggests corrections for misspelled names.
+/// The Levenshtein distance: how many characters must be added, removed or changed to turn one text into the other.
+pub(crate) use strsim::levenshtein as distance;
 
 /// Synonyms of our names, as used by other tools or by other parts of the simulator.
 const SYNONYMS: [(&str, &str); 6] = [
@@ -37,20 +39,6 @@ pub fn advice(wrong: &str, names: &[impl AsRef<str>]) -> String {
         Some(name) => format!("did you mean {name}?"),
         None => format!("one of {}", names.collect::<Vec<_>>().join(", ")),
     }
-}
-
-/// The Levenshtein distance: how many characters must be added, removed or changed to turn one text into the other.
-pub(crate) fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.chars().count()).collect();
-    for (i, from) in a.chars().enumerate() {
-        let mut before = std::mem::replace(&mut row[0], i + 1);
-        for (j, to) in b.chars().enumerate() {
-            let changed = before + usize::from(from != to);
-            before = row[j + 1];
-            row[j + 1] = changed.min(before + 1).min(row[j] + 1);
-        }
-    }
-    row[b.chars().count()]
 }
 
 #[cfg(test)]

@@ -10,6 +10,12 @@
 //! few instructions that count, and now and then trap.
 use std::{fs, os::unix::fs::FileExt};
 
+use object::{
+    LittleEndian as LE,
+    elf::{FileHeader64, SectionHeader64},
+    pod,
+};
+
 use super::{Tracee, ptrace::Registers, vdso};
 use crate::linux::abi::{Address, field, pack, until_zero};
 
@@ -89,7 +95,7 @@ impl Patch {
 
 /// Returns the address of the function with this name in the process.
 fn find_function(tracee: &Tracee, program: &fs::File, name: &str) -> Option<u64> {
-    let table = find_section(program, b".gopclntab")?.offset;
+    let table = find_section(program, b".gopclntab")?.sh_offset.get(LE);
     let header = read(program, table, 72);
     if !MAGICS.contains(&field(&header, 0).ok()?) {
         return None;
@@ -105,29 +111,29 @@ fn find_function(tracee: &Tracee, program: &fs::File, name: &str) -> Option<u64>
     let record = |entry| field::<[u32; 2]>(&records, field::<u32>(entry, 4).ok()?.checked_sub(first)? as usize).ok();
     let [offset, _] = index.chunks(8).map_while(record).find(|[_, own]| *own == name)?;
     // The table names the start of the code only before Go 1.26, and only in a program with fixed addresses.
-    let text = if text == 0 { find_section(program, b".text")?.address } else { text };
+    let text = if text == 0 { find_section(program, b".text")?.sh_addr.get(LE) } else { text };
     // Compute the load bias, which is the entry point in the running process minus the entry point in the ELF file.
     let entry = tracee.auxiliary_vector.chunks(16).find(|pair| field(pair, 0) == Ok(libc::AT_ENTRY))?;
-    let moved = field::<u64>(entry, 8).ok()?.checked_sub(field(&read(program, 24, 8), 0).ok()?)?;
+    let moved = field::<u64>(entry, 8).ok()?.checked_sub(file_header(program)?.e_entry.get(LE))?;
     text.checked_add(moved + u64::from(offset))
 }
 
-struct Section {
-    address: u64,
-    offset: u64,
+fn file_header(program: &fs::File) -> Option<FileHeader64<LE>> {
+    pod::from_bytes(&read(program, 0, size_of::<FileHeader64<LE>>())).ok().map(|(header, _)| *header)
 }
 
-/// Finds the ELF section whose name ends with `suffix` (see `elf(5)`).
-fn find_section(program: &fs::File, suffix: &[u8]) -> Option<Section> {
-    const HEADER_BYTES: usize = 64;
-    let file_header = read(program, 0, HEADER_BYTES);
-    let [count, names_index]: [u16; 2] = field(&file_header, 60).ok()?;
-    let headers = read(program, field(&file_header, 40).ok()?, usize::from(count) * HEADER_BYTES);
-    let names = read(program, field(&headers, usize::from(names_index) * HEADER_BYTES + 24).ok()?, 4096);
-    headers.chunks(HEADER_BYTES).find_map(|header| {
-        let name = names.get(field::<u32>(header, 0).ok()? as usize..)?;
-        let [address, offset] = field(header, 16).ok()?;
-        until_zero(name).ends_with(suffix).then_some(Section { address, offset })
+/// Finds the ELF section whose name ends with `suffix` (see `elf(5)`). Only the headers and the names are read, because
+/// a program can have hundreds of megabytes.
+fn find_section(program: &fs::File, suffix: &[u8]) -> Option<SectionHeader64<LE>> {
+    const NAMES_BYTES_MAX: usize = 4096;
+    let file = file_header(program)?;
+    let len = usize::from(file.e_shnum.get(LE)) * size_of::<SectionHeader64<LE>>();
+    let headers = read(program, file.e_shoff.get(LE), len);
+    let sections: &[SectionHeader64<LE>] = pod::slice_from_all_bytes(&headers).ok()?;
+    let names = sections.get(usize::from(file.e_shstrndx.get(LE).0))?;
+    let names = read(program, names.sh_offset.get(LE), NAMES_BYTES_MAX);
+    sections.iter().copied().find(|section| {
+        names.get(section.sh_name.get(LE) as usize..).is_some_and(|name| until_zero(name).ends_with(suffix))
     })
 }
 
