@@ -2,7 +2,7 @@
 //! for the test's own programs.
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
-use detcd_history::{Event, NodeNumber, ProgramEvent};
+use detcd_history::{Ending, Event, NodeNumber, ProgramEvent};
 use detcd_oracle::programs::Verb;
 use detcd_sim_core::programs::{
     Guest, Pause,
@@ -63,7 +63,7 @@ impl Machine {
             }
             Runs::Program { process, .. } => {
                 self.world.inside().cluster.net.power_off(self.ip);
-                self.end_program(process, "loses power");
+                self.end_program(process, Ending::LostPower);
             }
             Runs::Guest { guest, .. } => drop(guest.power_off(&mut self.world.next_seed("power").rng())),
         }
@@ -78,16 +78,16 @@ impl Machine {
             }
             Runs::Program { process, .. } => {
                 self.world.inside().cluster.net.kill(self.ip);
-                self.end_program(process, "is killed");
+                self.end_program(process, Ending::Killed);
             }
             Runs::Guest { guest, .. } => drop(guest.kill()),
         }
     }
 
-    fn end_program(&self, process: &Mutex<Process>, how: &str) {
+    fn end_program(&self, process: &Mutex<Process>, how: Ending) {
         let process = process.lock();
         if !process.is_killed() {
-            self.world.log().record(&self.name, ProgramEvent::Ended { how: how.into() });
+            self.world.log().record(&self.name, ProgramEvent::Ended { how });
         }
         process.kill();
     }

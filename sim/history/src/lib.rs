@@ -14,6 +14,7 @@ mod machines;
 mod maintenance;
 pub mod node;
 pub mod outcome;
+mod phrases;
 mod program;
 mod request;
 mod tables;
@@ -31,6 +32,7 @@ pub use self::{
     keys::{Keys, NO_END},
     machines::{ExitKind, Host, NodeNumber, Peer},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
+    phrases::{Ending, FileOperation, Remark},
     program::{Access, OperationPhase, ProgramEvent},
     request::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
@@ -416,7 +418,7 @@ pub enum Event {
     /// A note that a program running alongside the members records about itself.
     Note {
         program: Text,
-        text: Text,
+        text: Remark,
     },
     Program {
         program: Text,

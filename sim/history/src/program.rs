@@ -1,5 +1,5 @@
 //! The events of programs that run beside the members: guests, and the services of `detcd-test`.
-use super::Text;
+use super::{Ending, FileOperation, Text};
 
 /// What a program's call does to the store. The keys of Kubernetes objects have the form `pods/default/web-0`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,9 +27,8 @@ pub enum OperationPhase {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ProgramEvent {
     Started,
-    /// The program has ended. `how` continues the sentence "it ...", for example with `is killed`.
     Ended {
-        how: Text,
+        how: Ending,
     },
     Printed {
         line: Text,
@@ -107,8 +106,7 @@ pub enum ProgramEvent {
     },
     /// The program is about to change or sync a file. Only the runs that a search makes without faults have this event.
     FileOp {
-        /// The word for the operation in a fault's `when`.
-        operation: &'static str,
+        operation: FileOperation,
         path: Text,
     },
     /// A power loss has taken something from the program's disk. `what` continues the sentence "it loses ...".

@@ -105,7 +105,7 @@ impl RunOptions {
             return Err(usage_error("--inject-bug changes the members, and this scenario has none"));
         }
         let seed = self.seed.unwrap_or(scenario.seed());
-        let plan = search::plan(scenario, seed);
+        let plan = Plan::searched(scenario, seed);
         let bug = self.inject_bug.map_or(plan.bug, |choice| choice.0);
         Ok(Plan { interleaving: self.interleaving.unwrap_or(plan.interleaving), bug, ..plan })
     }

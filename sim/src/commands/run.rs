@@ -181,7 +181,8 @@ fn list_search(file: &Path) -> Option<u8> {
         Ok(scenario) => Some(scenario).filter(|scenario| scenario.programs.search.is_some())?,
         Err(code) => return Some(repro::exit_code_of_wrong_file(file, code)),
     };
-    let list = search::describe(&scenario).inspect_err(|why| eprintln!("{}: {why}", program::name()));
+    let list =
+        search::describe(&scenario, &runner::run_for_survey).inspect_err(|why| eprintln!("{}: {why}", program::name()));
     Some(list.inspect(|list| print!("{list}")).map_or(RunResult::Undecided.exit_code(), |_| 0))
 }
 

@@ -18,7 +18,10 @@ use detcd_history::{Nanos, Stamped};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_sim_core::{
     engine::runner::{Ops, Run},
-    monitor::{coverage::Coverage, watchdog::Abort},
+    monitor::{
+        coverage::Coverage,
+        watchdog::{Abort, AbortKind},
+    },
 };
 
 pub use self::member::{End, Member};
@@ -75,7 +78,9 @@ fn check(history: Vec<Stamped>, members: &[Member]) -> Run {
     let mut checkers = Checkers::new(vec![checkers::election_safety(), agreement]);
     history.iter().for_each(|event| checkers.observe(event));
     let abort = members.iter().find_map(|member| match &member.end {
-        End::Stops(why) => Some(Abort { kind: "exit", text: format!("the process of {} stops: {why}", member.node) }),
+        End::Stops(why) => {
+            Some(Abort { kind: AbortKind::Exit, text: format!("the process of {} stops: {why}", member.node) })
+        }
         End::Whole | End::Differs(_) => None,
     });
     Run {

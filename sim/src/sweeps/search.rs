@@ -1,7 +1,7 @@
 //! Tracks how many of the faults of a search a sweep has tried.
 use std::{collections::BTreeSet, fmt};
 
-use detcd_sim_core::{engine::runner::Choice, report::Summary};
+use detcd_sim_core::{engine::search::Choice, report::Summary};
 
 /// The progress of the search of one scenario.
 #[derive(Default)]

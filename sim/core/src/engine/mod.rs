@@ -1,5 +1,5 @@
 //! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` simulates whole nodes, and
-//! `fast` simulates only their cores. `search` makes the plan of a scenario that leaves its faults or checks to the
+//! `fast` simulates only their cores. `search` completes a scenario that leaves its faults or checks to the
 //! simulator.
 //!
 //! This module may use every other module except `report`.

@@ -8,9 +8,12 @@ use detcd_world::{
     seed::Seed,
 };
 use futures::future::LocalBoxFuture;
-use serde::{Deserialize, Serialize};
 
-use super::injector::Injector;
+use super::{
+    injector::Injector,
+    runner::{self, Run},
+    search::{self, CalmRun, Choice, Searched},
+};
 use crate::{
     injected_bugs::InjectedBug,
     monitor::{
@@ -44,16 +47,6 @@ pub struct Plan {
     pub choice: Option<Choice>,
     /// Set if a search cannot work. It gives the reason, and makes the run undecided.
     pub search_failure: Option<String>,
-}
-
-/// Says which of the faults of a search a run has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Choice {
-    /// The position in the search's list, counted from 1. A position after the list stands for a mixture, and 0 for no
-    /// fault.
-    pub position: u64,
-    /// The length of the list.
-    pub faults: u64,
 }
 
 /// Creates the future that runs in place of the scenario's clients.
@@ -94,6 +87,12 @@ pub struct Fork {
     pub latencies: u64,
 }
 
+/// Makes one of the runs without faults that a search asks for.
+pub fn run_for_survey(scenario: &Scenario, seed: u64) -> CalmRun {
+    let Run { history, checkers, abort, .. } = runner::run(&Plan::new(scenario.clone(), seed), &|_| {});
+    CalmRun { history, checkers, abort }
+}
+
 impl Plan {
     /// Creates a plan with the interleaving and the injected bug that the scenario file sets.
     pub fn new(scenario: Scenario, seed: u64) -> Plan {
@@ -113,6 +112,16 @@ impl Plan {
             reference: Err("this command makes no runs without faults; use `run` or `sweep`".into()),
             choice: None,
             search_failure: None,
+        }
+    }
+
+    /// Like [`Plan::new`], but first makes a survey if the scenario has `[search]` or `[compare]`.
+    pub fn searched(scenario: Scenario, seed: u64) -> Plan {
+        match search::choose(&scenario, seed, &run_for_survey) {
+            Some(Searched { scenario, reference, choice, failure }) => {
+                Plan { reference, choice, search_failure: failure, ..Plan::new(scenario, seed) }
+            }
+            None => Plan::new(scenario, seed),
         }
     }
 

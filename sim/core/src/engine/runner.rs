@@ -22,7 +22,7 @@ use super::{
 pub use super::{
     ops::Ops,
     options::{checker_config, cluster_options, link, net_params},
-    plan::{Choice, Fork, Inside, Plan, Program, Recording},
+    plan::{Fork, Inside, Plan, Program, Recording, run_for_survey},
 };
 use crate::{
     faults,
@@ -30,7 +30,7 @@ use crate::{
         coverage::Coverage,
         recorder::{Recorder, guest_calls::GuestCalls},
         store_observer::{self, Feed},
-        watchdog::{self, Abort, Ended, STALL},
+        watchdog::{self, Abort, AbortKind, Ended},
     },
     programs::{Cleanup, Comparison, Log, PROGRAMS, PROGRAMS_MAX, Programs, Settings, StoreLog},
     scenario::{Recovers, World},
@@ -122,14 +122,14 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
     if abort.is_none()
         && let Some((node, reason)) = shared.exits.first()
     {
-        abort = Some(Abort { kind: "exit", text: format!("the process of {node} ended by itself: {reason}") });
+        abort = Some(Abort { kind: AbortKind::Exit, text: format!("the process of {node} ended by itself: {reason}") });
     }
     if abort.is_none() && !shared.incomplete.is_empty() {
         let machines = shared.incomplete.iter().map(NodeNumber::to_string).collect::<Vec<_>>().join(" ");
         let text = format!("after the faults, these machines did not join or leave the cluster as planned: {machines}");
-        abort = Some(Abort { kind: "incomplete", text });
+        abort = Some(Abort { kind: AbortKind::Incomplete, text });
     }
-    let mut abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: "contract", text }));
+    let mut abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: AbortKind::Contract, text }));
     // A simulation that hangs may hold the lock on the record. In that case the report has only the reason for the
     // abort, without the history or the checkers' results.
     let results = recorder.and_then(|recorder| {
@@ -142,13 +142,13 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
         })
     });
     let ((hash, events), history, checkers, guest_calls) = results.unwrap_or_default();
-    if let Some(hang) = abort.as_mut().filter(|abort| abort.kind == "hang" && is_in_guest)
+    if let Some(hang) = abort.as_mut().filter(|abort| abort.kind == AbortKind::Hang && is_in_guest)
         && let Some(text) = guest_calls.excuse(&hang.text)
     {
-        *hang = Abort { kind: STALL, text };
+        *hang = Abort { kind: AbortKind::Stall, text };
     }
     let checks = match &abort {
-        Some(Abort { kind: STALL, text }) => vec![(PROGRAMS, Verdict::Undecided { why: text.clone() })],
+        Some(Abort { kind: AbortKind::Stall, text }) => vec![(PROGRAMS, Verdict::Undecided { why: text.clone() })],
         _ => shared.checks.clone(),
     };
     Run {
@@ -461,7 +461,7 @@ mod tests {
         };
         is_locked.recv().unwrap();
         let shared = Shared { recorder: Some(recorder), ..Shared::default() };
-        let abort = Abort { kind: "hang", text: String::new() };
+        let abort = Abort { kind: AbortKind::Hang, text: String::new() };
         let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()), is_in_guest: false };
         assert_eq!(collect(&shared, ended, 1_000).abort, Some(abort));
         unlock.send(()).unwrap();

@@ -39,9 +39,9 @@ impl Injection<'_> {
 }
 
 #[derive(Debug, Clone)]
-struct HoldWatch {
-    key: String,
-    lag_ms: Span,
+pub struct HoldWatch {
+    pub key: String,
+    pub lag_ms: Span,
 }
 
 #[async_trait]
@@ -71,9 +71,9 @@ impl Fault for HoldWatch {
 }
 
 #[derive(Debug, Clone)]
-struct BatchWatch {
-    key: String,
-    period_ms: Span,
+pub struct BatchWatch {
+    pub key: String,
+    pub period_ms: Span,
 }
 
 #[async_trait]
@@ -102,8 +102,8 @@ impl Fault for BatchWatch {
 }
 
 #[derive(Debug, Clone)]
-struct BreakWatch {
-    key: String,
+pub struct BreakWatch {
+    pub key: String,
 }
 
 #[async_trait]
@@ -131,8 +131,8 @@ impl Fault for BreakWatch {
 }
 
 #[derive(Debug, Clone)]
-struct LoseAnswer {
-    key: String,
+pub struct LoseAnswer {
+    pub key: String,
 }
 
 #[async_trait]
@@ -161,7 +161,7 @@ impl Fault for LoseAnswer {
 }
 
 #[derive(Debug, Clone)]
-struct ExpireLease;
+pub struct ExpireLease;
 
 #[async_trait]
 impl Fault for ExpireLease {
@@ -184,8 +184,8 @@ impl Fault for ExpireLease {
 }
 
 #[derive(Debug, Clone)]
-struct Compact {
-    writes: Span,
+pub struct Compact {
+    pub writes: Span,
 }
 
 #[async_trait]

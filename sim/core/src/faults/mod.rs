@@ -42,8 +42,16 @@ use detcd_world::seed::Seed;
 use regex_lite::Regex;
 use tonic::async_trait;
 
-pub use self::{clock::record_drift, effect::Effect, fields::FaultFields, process::Zeros};
-use self::{context::Injection, partition::Cut};
+use self::context::Injection;
+pub use self::{
+    calls::{BatchWatch, BreakWatch, Compact, ExpireLease, HoldWatch, LoseAnswer},
+    clock::record_drift,
+    effect::Effect,
+    fields::FaultFields,
+    network::Partition,
+    partition::{Cut, Links},
+    process::{Kill, Pause, PowerLoss, Zeros},
+};
 
 /// Returns a template of every kind of fault. The fields of a template have their default values.
 pub fn kinds() -> Vec<Box<dyn Fault>> {

@@ -34,8 +34,8 @@ pub fn lasting() -> Vec<Box<dyn Fault>> {
 type Link = (IpAddr, IpAddr);
 
 #[derive(Debug, Clone)]
-struct Partition {
-    cut: Cut,
+pub struct Partition {
+    pub cut: Cut,
 }
 
 #[async_trait]

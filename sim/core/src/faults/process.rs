@@ -28,8 +28,8 @@ const PROCESS_DOC: &str = "If the target is a program, this regular expression m
 const DISABLING: Properties = Properties { disables_target: true, ..Properties::OF_ANY_MACHINE };
 
 #[derive(Debug, Clone)]
-struct PowerLoss {
-    torn: bool,
+pub struct PowerLoss {
+    pub torn: bool,
 }
 
 #[async_trait]
@@ -94,8 +94,8 @@ impl TryRng for Zeros {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Kill {
-    process: Option<Regex>,
+pub struct Kill {
+    pub process: Option<Regex>,
 }
 
 #[async_trait]
@@ -217,8 +217,8 @@ impl Fault for Stop {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Pause {
-    process: Option<Regex>,
+pub struct Pause {
+    pub process: Option<Regex>,
 }
 
 #[async_trait]

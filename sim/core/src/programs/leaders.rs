@@ -1,6 +1,7 @@
 //! Learns from the lines that programs print which of a program's machines is its leader.
 use std::{collections::BTreeMap, sync::Arc};
 
+use detcd_history::{Event, Remark};
 use parking_lot::Mutex;
 use regex_lite::Regex;
 
@@ -15,9 +16,6 @@ pub enum Role {
     Follower,
 }
 
-/// The note that a run records for a machine when it becomes the leader.
-pub const IS_LEADER: &str = "is the leader";
-
 const ROLES: [(&str, Role); 3] = [("all", Role::All), ("leader", Role::Leader), ("follower", Role::Follower)];
 
 impl Role {
@@ -25,6 +23,12 @@ impl Role {
     pub fn split(target: &str) -> (&str, Role) {
         let with_role = |(word, role): (&str, Role)| Some((target.strip_suffix(word)?.strip_suffix('/')?, role));
         ROLES.into_iter().find_map(with_role).unwrap_or((target, Role::Any))
+    }
+
+    /// Makes a fault's target from the name of a program or machine. This is the inverse of [`Role::split`].
+    pub fn join(self, name: &str) -> String {
+        let word = ROLES.into_iter().find(|(_, role)| *role == self);
+        word.map_or(name.to_owned(), |(word, _)| format!("{name}/{word}"))
     }
 
     /// Returns the targets with a role that this program has.
@@ -74,7 +78,7 @@ impl Leaders {
             if machines.iter().any(|own| own == named)
                 && leader.replace(named.to_owned()).is_none_or(|old| old != named)
             {
-                self.log.note(named, IS_LEADER);
+                self.log.recorder().record(Event::Note { program: named.into(), text: Remark::Leads });
             }
         }
     }

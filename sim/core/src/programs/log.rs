@@ -9,7 +9,10 @@ use detcd_history::{Event, ProgramEvent, Text};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use crate::monitor::{recorder::Recorder, watchdog::Abort};
+use crate::monitor::{
+    recorder::Recorder,
+    watchdog::{Abort, AbortKind},
+};
 
 /// The reason why a run ends early.
 #[derive(Debug, Clone)]
@@ -49,21 +52,21 @@ impl Log {
 
     /// Fails the run because a check has failed.
     pub fn fail(&self, program: &str, why: String) {
-        self.fail_as("check", None, program, why);
+        self.fail_as(AbortKind::Check, None, program, why);
     }
 
     /// Fails the run because of what the programs have done to the store. `key` is the name of the key that shows it.
     pub(super) fn fail_about(&self, key: Option<Text>, program: &str, why: String) {
-        self.blame_for("check", key, program, why);
+        self.blame_for(AbortKind::Check, key, program, why);
     }
 
     /// Fails the run because a guest does not work. If the simulator has refused a call of any guest, that may be the
     /// cause, so the run is undecided instead.
-    pub fn blame(&self, kind: &'static str, program: &str, why: String) {
+    pub fn blame(&self, kind: AbortKind, program: &str, why: String) {
         self.blame_for(kind, None, program, why);
     }
 
-    fn blame_for(&self, kind: &'static str, key: Option<Text>, program: &str, why: String) {
+    fn blame_for(&self, kind: AbortKind, key: Option<Text>, program: &str, why: String) {
         match self.0.recorder.with(|record| record.guest_calls.excuse(&why)) {
             Some(excuse) => self.give_up(excuse),
             None => self.fail_as(kind, key, program, why),
@@ -71,7 +74,7 @@ impl Log {
     }
 
     /// Fails the run with this [`Abort::kind`].
-    fn fail_as(&self, kind: &'static str, key: Option<Text>, program: &str, why: String) {
+    fn fail_as(&self, kind: AbortKind, key: Option<Text>, program: &str, why: String) {
         if self.stop().is_none() {
             self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into(), key });
             self.end(Stop::Failed(Abort { kind, text: why }));

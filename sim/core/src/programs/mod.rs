@@ -64,7 +64,7 @@ pub use self::{
     },
     guest::{Guest, GuestProcess, Pause},
     kubernetes::{API_SERVER, KubernetesOptions, MANAGER},
-    leaders::{IS_LEADER, Role},
+    leaders::Role,
     log::{Log, Stop},
     options::{OnExit, ProgramOptions},
     store::StoreLog,

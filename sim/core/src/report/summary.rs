@@ -20,7 +20,8 @@ use crate::{
     engine::{
         injector::FaultStats,
         repetition::REPETITION,
-        runner::{Choice, Fork, Ops, Plan, Run},
+        runner::{Fork, Ops, Plan, Run},
+        search::Choice,
     },
     monitor::coverage::Coverage,
     programs::{INPUT_LOST, MANAGER, PROGRAMS},

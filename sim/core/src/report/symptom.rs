@@ -10,7 +10,7 @@ use detcd_oracle::{
 
 use crate::{
     engine::runner::Run,
-    monitor::watchdog::{Abort, STALL},
+    monitor::watchdog::{Abort, AbortKind},
 };
 
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub enum What<'a> {
 /// Returns the symptoms of a run, in the order of time. Among symptoms of the same event, the most convincing comes
 /// first.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
-    let abort = run.abort.iter().filter(|abort| abort.kind != STALL);
+    let abort = run.abort.iter().filter(|abort| abort.kind != AbortKind::Stall);
     let abort = abort.map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
     let violations = run.checkers.iter().filter_map(|(name, verdict)| match verdict {
         Verdict::Violated(violation) => {
@@ -59,17 +59,17 @@ pub(crate) fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
 /// failure event if a program failed. After a panic, a hang or running out of memory, it is the run's last event.
 fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
     match abort.kind {
-        "incomplete" | "contract" => None,
-        "exit" => history.iter().rev().find(|stamped| match &stamped.event {
+        AbortKind::Incomplete | AbortKind::Contract => None,
+        AbortKind::Exit => history.iter().rev().find(|stamped| match &stamped.event {
             Event::Exited { node, .. } => abort.text.contains(&format!(" {node} ")),
             _ => false,
         }),
-        "check" | "program" => {
+        AbortKind::Check | AbortKind::Program => {
             let is_failure =
                 |stamped: &&Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Failed { .. }, .. });
             history.iter().find(is_failure).or(history.last())
         }
-        _ => history.last(),
+        AbortKind::Panic | AbortKind::Hang | AbortKind::Stall | AbortKind::Memory => history.last(),
     }
 }
 
@@ -78,7 +78,9 @@ impl Symptom<'_> {
     /// process that exits by itself comes last, because it has often only noticed what a checker saw earlier.
     pub(crate) fn rank(&self, run: &Run) -> usize {
         match self.what {
-            What::Abort(Abort { kind: "exit" | "incomplete" | "contract", .. }) => usize::MAX,
+            What::Abort(Abort { kind: AbortKind::Exit | AbortKind::Incomplete | AbortKind::Contract, .. }) => {
+                usize::MAX
+            }
             What::Abort(_) => 0,
             What::Violation(name, _) => 1 + run.checkers.iter().position(|(other, _)| *other == name).unwrap_or(0),
         }
@@ -87,9 +89,9 @@ impl Symptom<'_> {
     /// Whether a user's program is to blame, rather than a member.
     pub(crate) fn is_of_program(&self, run: &Run) -> bool {
         match self.what {
-            What::Abort(Abort { kind: "check" | "program", .. }) => true,
+            What::Abort(Abort { kind: AbortKind::Check | AbortKind::Program, .. }) => true,
             // The text of a panic or a hang begins with a node's name if that node's replica was taking a step.
-            What::Abort(Abort { kind: "panic" | "hang", text }) => {
+            What::Abort(Abort { kind: AbortKind::Panic | AbortKind::Hang, text }) => {
                 !text.starts_with("in n")
                     && run.history.iter().any(|stamped| matches!(stamped.event, Event::Program { .. }))
             }
@@ -105,14 +107,14 @@ impl Symptom<'_> {
     /// The checker, or the kind of the abort.
     pub fn name(&self) -> &'static str {
         match self.what {
-            What::Abort(abort) => abort.kind,
+            What::Abort(abort) => abort.kind.name(),
             What::Violation(checker, _) => checker,
         }
     }
 
     pub fn failure(&self) -> Failure {
         match self.what {
-            What::Abort(abort) => Failure::new(abort.kind, &abort.text),
+            What::Abort(abort) => Failure::new(abort.kind.name(), &abort.text),
             What::Violation(checker, violation) => Failure::new(checker, &violation.expected),
         }
     }
@@ -161,7 +163,7 @@ mod tests {
             ],
             ops: Ops::default(),
             coverage: Coverage::default(),
-            abort: Some(Abort { kind: "exit", text: "the process of n2 ended by itself: no log".into() }),
+            abort: Some(Abort { kind: AbortKind::Exit, text: "the process of n2 ended by itself: no log".into() }),
             guest_calls: Default::default(),
         };
         let symptoms = symptoms(&run);

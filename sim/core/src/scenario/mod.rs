@@ -39,7 +39,7 @@ pub use self::{
     fault_entry::{FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
-    programs::{ProgramList, Search},
+    programs::{ProgramList, Search, SearchedKind},
     world::World,
 };
 use crate::{

@@ -1,11 +1,11 @@
 //! Sorts a program's operations on files into kinds of places, at which a search cuts the power.
+use detcd_history::FileOperation;
 use serde::{Deserialize, Serialize};
 
 /// One operation on similar files, such as the fsync of any segment of a log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FilePlace {
-    /// The word for the operation in a fault's `when`.
-    pub operation: String,
+    pub operation: FileOperation,
     /// The path, with `*` in place of each word that has a digit.
     pub path: String,
     /// The time of each occurrence, in order.
@@ -13,15 +13,15 @@ pub struct FilePlace {
 }
 
 impl FilePlace {
-    pub(super) fn add(places: &mut Vec<FilePlace>, operation: &str, path: &str, at_ms: u64) {
+    pub(super) fn add(places: &mut Vec<FilePlace>, operation: FileOperation, path: &str, at_ms: u64) {
         let path = pattern_of(path);
         match places.iter_mut().find(|place| place.is(operation, &path)) {
             Some(place) => place.times_ms.push(at_ms),
-            None => places.push(FilePlace { operation: operation.into(), path, times_ms: vec![at_ms] }),
+            None => places.push(FilePlace { operation, path, times_ms: vec![at_ms] }),
         }
     }
 
-    pub(super) fn is(&self, operation: &str, path: &str) -> bool {
+    pub(super) fn is(&self, operation: FileOperation, path: &str) -> bool {
         self.operation == operation && self.path == path
     }
 }

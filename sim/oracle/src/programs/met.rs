@@ -67,7 +67,7 @@ fn number_of_call(what: &ProgramEvent) -> Option<u64> {
 fn is_sign_of_life(what: &ProgramEvent) -> bool {
     match what {
         ProgramEvent::Printed { .. } | ProgramEvent::Operation { .. } => true,
-        ProgramEvent::Ended { how } => how.starts_with("ends with"),
+        ProgramEvent::Ended { how } => how.is_by_itself(),
         _ => is_failure(what) || number_of_call(what).is_some(),
     }
 }

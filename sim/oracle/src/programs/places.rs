@@ -115,7 +115,7 @@ impl Places {
             let reaches = |it: &WritePlace, own: &WritePlace| it.is_like(own.verb, &own.key) && it.count >= own.count;
             own.writes.retain(|own| other.writes.iter().any(|it| reaches(it, own)));
             own.watches.retain(|own| other.watches.iter().any(|it| it.key == own.key));
-            own.files.retain(|own| other.files.iter().any(|it| it.is(&own.operation, &own.path)));
+            own.files.retain(|own| other.files.iter().any(|it| it.is(own.operation, &own.path)));
             // Watches are opened side by side, so their order is luck, too.
             own.watches.sort_by(|one, next| one.key.cmp(&next.key));
             true
@@ -144,7 +144,7 @@ impl<'a> Seen<'a> {
                     Access::Watch(_) | Access::Other => {}
                 }
             }
-            ProgramEvent::FileOp { operation, path } => FilePlace::add(&mut places.files, operation, path, at_ms),
+            ProgramEvent::FileOp { operation, path } => FilePlace::add(&mut places.files, *operation, path, at_ms),
             ProgramEvent::Listening { .. } => places.listening_ms = places.listening_ms.or(Some(at_ms)),
             ProgramEvent::Watching { key } => {
                 let key = before_random(&without_random_words(key)).to_owned();

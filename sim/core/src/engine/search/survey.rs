@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use detcd_history::{Event, ProgramEvent};
+use detcd_history::{Ending, Event, ProgramEvent, Remark, Stamped};
 use detcd_oracle::{
     checkers::Verdict,
     programs::{Outcome, Places, Reference},
@@ -16,11 +16,7 @@ use serde::{Deserialize, Serialize};
 use toml::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    engine::runner::{self, Plan, Run},
-    programs::{IS_LEADER, PROGRAMS},
-    scenario::Scenario,
-};
+use crate::{monitor::watchdog::Abort, programs::PROGRAMS, scenario::Scenario};
 
 /// The environment variable that names a folder in which the processes of one command share their surveys.
 pub const CACHE: &str = "DETCD_SURVEYS";
@@ -31,8 +27,19 @@ const LATER_S: u64 = 90_061;
 /// These fields of a scenario make no difference to a run without faults.
 const UNUSED: [&str; 6] = ["claim", "found", "faults", "expect", "search", "compare"];
 
+/// Runs a scenario with a seed.
+pub type Runner<'a> = &'a dyn Fn(&Scenario, u64) -> CalmRun;
+
+/// What a survey needs of the results of a run without faults.
+#[derive(Default)]
+pub struct CalmRun {
+    pub history: Vec<Stamped>,
+    pub checkers: Vec<(&'static str, Verdict)>,
+    pub abort: Option<Abort>,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Survey {
+pub(super) struct Survey {
     pub reference: Reference,
     pub places: Places,
     /// The programs of which a machine has been the leader.
@@ -42,13 +49,13 @@ pub struct Survey {
 impl Survey {
     /// # Errors
     /// Fails if a run without faults does not hold.
-    pub fn of(scenario: &Scenario) -> Result<Survey, String> {
-        let Some(folder) = env::var_os(CACHE) else { return Survey::make(scenario) };
+    pub fn of(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
+        let Some(folder) = env::var_os(CACHE) else { return Survey::make(scenario, run) };
         // The cache only saves time, so a survey is made anew if the cache cannot be used.
-        Survey::cached(scenario, folder.as_ref()).unwrap_or_else(|_| Survey::make(scenario))
+        Survey::cached(scenario, run, folder.as_ref()).unwrap_or_else(|_| Survey::make(scenario, run))
     }
 
-    fn cached(scenario: &Scenario, folder: &Path) -> io::Result<Result<Survey, String>> {
+    fn cached(scenario: &Scenario, run: Runner, folder: &Path) -> io::Result<Result<Survey, String>> {
         let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
         table.retain(|name, _| !UNUSED.contains(&name));
         let hash = xxh3_64(format!("{table}{}", scenario.programs.folder().display()).as_bytes());
@@ -61,18 +68,18 @@ impl Survey {
         if file.read_to_string(&mut text)? > 0 {
             return Ok(serde_json::from_str(&text)?);
         }
-        let survey = Survey::make(scenario);
+        let survey = Survey::make(scenario, run);
         let _ = file.write_all(&serde_json::to_vec(&survey)?); // A file that is cut off fails to parse.
         Ok(survey)
     }
 
-    fn make(scenario: &Scenario) -> Result<Survey, String> {
+    fn make(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
         let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
         calm.programs.compare = None;
         let machines = calm.programs.tested_machines();
         let mut with_leader = BTreeSet::new();
         let mut observe = |seed| {
-            let run = runner::run(&Plan::new(calm.clone(), seed), &|_| {});
+            let run = run(&calm, seed);
             with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
             let date =
                 if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
@@ -89,29 +96,33 @@ impl Survey {
     }
 }
 
-fn leaders(run: &Run) -> impl Iterator<Item = &str> {
+fn leaders(run: &CalmRun) -> impl Iterator<Item = &str> {
     run.history.iter().filter_map(|stamped| match &stamped.event {
-        Event::Note { program, text } if &**text == IS_LEADER => Some(&**program),
+        Event::Note { program, text: Remark::Leads } => Some(&**program),
         _ => None,
     })
 }
 
 /// Returns the reason why a run has failed or has not come to its end.
-fn trouble(run: &Run) -> Option<String> {
+fn trouble(run: &CalmRun) -> Option<String> {
     let violated = run.checkers.iter().find(|(_, verdict)| matches!(verdict, Verdict::Violated(_)));
     let aborted = run.abort.as_ref().map(|abort| abort.text.clone());
-    aborted.or(run.undecided(PROGRAMS)).or(violated.map(|(checker, _)| format!("{checker} is violated")))
+    let undecided = run.checkers.iter().find_map(|(checker, verdict)| match verdict {
+        Verdict::Undecided { why } if *checker == PROGRAMS => Some(why.clone()),
+        _ => None,
+    });
+    aborted.or(undecided).or(violated.map(|(checker, _)| format!("{checker} is violated")))
 }
 
 /// Kubernetes restarts a program that exits with an error, so that fails no run. But without faults it must not happen
 /// again and again.
-fn crash_loop(run: &Run, scenario: &Scenario) -> Option<String> {
+fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
     const CRASHES_MAX: usize = 2;
     let mut machines = scenario.programs.kubernetes.iter().flat_map(|_| scenario.programs.machines().into_keys());
     machines.find_map(|machine| {
         let is_crash = |event: &Event| match event {
             Event::Program { program, what: ProgramEvent::Ended { how } } => {
-                **program == machine && !how.ends_with(" 0")
+                **program == machine && *how != Ending::Succeeded
             }
             _ => false,
         };

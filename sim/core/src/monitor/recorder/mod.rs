@@ -281,7 +281,7 @@ impl Record {
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),
             Event::Trial { got, .. } => self.add("trial", 0, &**got),
             Event::Copied { node, last, .. } => self.add("copied", node.0 as u64, last),
-            Event::Note { program, text } => self.add("note", 0, &(&**program, &**text)),
+            Event::Note { program, text } => self.add("note", 0, &(&**program, text)),
             Event::Program { program, what } => self.add("program", 0, &(&**program, what)),
         }
     }

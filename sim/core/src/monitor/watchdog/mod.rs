@@ -6,7 +6,7 @@ use std::{
     backtrace::Backtrace,
     cell::RefCell,
     collections::BTreeMap,
-    env, fs,
+    env, fmt, fs,
     panic::{self, PanicHookInfo},
     path::{Path, PathBuf},
     sync::{
@@ -29,8 +29,6 @@ use parking_lot::Mutex;
 use self::standstill::Standstill;
 use super::{memory, memory::MEMORY_BYTES_MAX};
 
-/// The only [`Abort::kind`] that does not count as a violation. It leaves the run undecided.
-pub const STALL: &str = "stall";
 /// The time between two checks of the simulation's thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Whether panics abort the process in this build. If so, the panicking thread is parked instead, so that there is
@@ -52,22 +50,60 @@ pub struct Ended {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Abort {
-    /// - "panic": the code panicked.
-    /// - "check": a check of a program's test failed.
-    /// - "program": a guest panicked, or exited in a way that is not allowed.
-    /// - "hang": simulated time stood still.
-    /// - "stall": simulated time stood still in a guest, which may not be to blame.
-    /// - "memory": the run needed too much memory.
-    /// - "exit": a node's process ended by itself, and the scenario does not expect this.
-    /// - "contract": in the fast world, a replica broke its contract with its driver.
-    /// - "incomplete": a change of the membership was not completed after the faults.
-    pub kind: &'static str,
+    pub kind: AbortKind,
     pub text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AbortKind {
+    /// The code panicked.
+    Panic,
+    /// A check of a program's test failed.
+    Check,
+    /// A guest panicked, or exited in a way that is not allowed.
+    Program,
+    /// Simulated time stood still.
+    Hang,
+    /// Simulated time stood still in a guest, which may not be to blame.
+    /// This is the only kind that does not count as a violation. It leaves the run undecided.
+    Stall,
+    /// The run needed too much memory.
+    Memory,
+    /// A node's process ended by itself, and the scenario does not expect this.
+    Exit,
+    /// In the fast world, a replica broke its contract with its driver.
+    Contract,
+    /// A change of the membership was not completed after the faults.
+    Incomplete,
+}
+
+impl AbortKind {
+    /// The name in reports and in repro files.
+    pub fn name(self) -> &'static str {
+        match self {
+            AbortKind::Panic => "panic",
+            AbortKind::Check => "check",
+            AbortKind::Program => "program",
+            AbortKind::Hang => "hang",
+            AbortKind::Stall => "stall",
+            AbortKind::Memory => "memory",
+            AbortKind::Exit => "exit",
+            AbortKind::Contract => "contract",
+            AbortKind::Incomplete => "incomplete",
+        }
+    }
+}
+
+impl fmt::Display for AbortKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
 }
 
 impl Abort {
     pub fn is_thread_lost(&self) -> bool {
-        matches!(self.kind, "hang" | STALL | "memory") || (PANICS_ABORT && self.kind == "panic")
+        matches!(self.kind, AbortKind::Hang | AbortKind::Stall | AbortKind::Memory)
+            || (PANICS_ABORT && self.kind == AbortKind::Panic)
     }
 }
 
@@ -88,7 +124,7 @@ struct Shown {
     /// The latest process of each guest.
     guests: Mutex<BTreeMap<Text, Control>>,
     /// The first panic: `(abort kind, message with backtrace)`.
-    panic: Mutex<Option<(&'static str, String)>>,
+    panic: Mutex<Option<(AbortKind, String)>>,
     /// See [`ignore_panics`].
     ignores_panics: AtomicBool,
     /// Whether the watchdog has stopped waiting for the simulation.
@@ -230,7 +266,7 @@ impl Shown {
             return;
         }
         if let Some(FailedCheck(why)) = info.payload().downcast_ref() {
-            self.panic.lock().get_or_insert_with(|| ("check", why.clone()));
+            self.panic.lock().get_or_insert_with(|| (AbortKind::Check, why.clone()));
             return;
         }
         let message = info.payload_as_str().unwrap_or("panic without a message");
@@ -238,7 +274,7 @@ impl Shown {
         let backtrace = own_frames(&Backtrace::force_capture().to_string(), &env::current_dir().unwrap_or_default());
         let mut panic = self.panic.lock();
         if panic.is_none() {
-            *panic = Some(("panic", format!("{}{message}{place}{backtrace}", self.current_node())));
+            *panic = Some((AbortKind::Panic, format!("{}{message}{place}{backtrace}", self.current_node())));
         }
         drop(panic);
         while PANICS_ABORT {
@@ -304,7 +340,7 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
             result => {
                 // There may be a panic that did not end the simulation, because something has caught it.
                 let panic = shown.panic.lock().take();
-                let is_lost = || ("panic", "the simulation's thread ended without a message".to_owned());
+                let is_lost = || (AbortKind::Panic, "the simulation's thread ended without a message".to_owned());
                 let panic = panic.or_else(|| (result != Ok(true)).then(is_lost));
                 return panic.map(|(kind, text)| Abort { kind, text });
             }
@@ -325,7 +361,7 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
         if used_memory() > runs * MEMORY_BYTES_MAX {
             let who = if runs == 1 { "the run needs".to_owned() } else { format!("{runs} runs in this process need") };
             let text = format!("{node}{who} more than {} MiB of memory", (runs * MEMORY_BYTES_MAX) >> 20);
-            return Some(Abort { kind: "memory", text });
+            return Some(Abort { kind: AbortKind::Memory, text });
         }
     }
 }
@@ -355,7 +391,7 @@ mod tests {
     fn a_panic_that_is_caught_fails_the_run() {
         let abort = |simulation: fn()| simulate(1, move || async move { simulation() }, &|_| {}).abort;
         let caught = abort(|| drop(panic::catch_unwind(|| panic!("it is caught"))));
-        assert!(caught.is_some_and(|abort| abort.kind == "panic" && abort.text.starts_with("it is caught")));
+        assert!(caught.is_some_and(|abort| abort.kind == AbortKind::Panic && abort.text.starts_with("it is caught")));
         assert_eq!(abort(|| ignore_panics(|| panic!("a destructor"))), None);
     }
 

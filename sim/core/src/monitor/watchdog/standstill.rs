@@ -3,7 +3,7 @@
 //! A guest is judged by its CPU time, because a busy host must not make a correct program fail.
 use std::time::Duration;
 
-use super::{Abort, STALL};
+use super::{Abort, AbortKind};
 
 /// A run counts as hung if simulated time does not advance for this long. This is measured in real time while the
 /// simulator runs, and in CPU time while a guest runs.
@@ -28,7 +28,7 @@ impl Standstill {
     pub fn add_simulator(&mut self, real: Duration, place: &str) -> Option<Abort> {
         self.in_simulator += real;
         (self.in_simulator >= HANG_TIMEOUT).then(|| Abort {
-            kind: "hang",
+            kind: AbortKind::Hang,
             text: format!("{place}simulated time stood still for {} seconds", HANG_TIMEOUT.as_secs()),
         })
     }
@@ -44,7 +44,7 @@ impl Standstill {
                  another thread, which runs only after a call; let such a loop sleep or yield",
                 HANG_TIMEOUT.as_secs()
             );
-            return Some(Abort { kind: "hang", text });
+            return Some(Abort { kind: AbortKind::Hang, text });
         }
         (self.in_guest >= STALL_TIMEOUT).then(|| {
             let text = format!(
@@ -53,7 +53,7 @@ impl Standstill {
                 STALL_TIMEOUT.as_secs(),
                 self.guest_cpu.as_secs()
             );
-            Abort { kind: STALL, text }
+            Abort { kind: AbortKind::Stall, text }
         })
     }
 }
@@ -64,7 +64,7 @@ mod tests {
 
     /// Simulates a guest that makes no progress and gets `cpu_ms` of CPU time per second. Returns the number of real
     /// seconds until the run is aborted, and the kind of the abort.
-    fn end(cpu_ms: u64) -> Option<(u64, &'static str)> {
+    fn end(cpu_ms: u64) -> Option<(u64, AbortKind)> {
         let mut standstill = Standstill::default();
         (1..1_000).find_map(|second| {
             let reading = Duration::from_millis(99_000 + second * cpu_ms);
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn a_guest_is_blamed_only_for_the_cpu_time_that_it_got() {
-        assert_eq!(end(1_000), Some((31, "hang")));
-        assert_eq!(end(100), Some((301, "hang")));
-        assert_eq!(end(10), Some((600, STALL)));
+        assert_eq!(end(1_000), Some((31, AbortKind::Hang)));
+        assert_eq!(end(100), Some((301, AbortKind::Hang)));
+        assert_eq!(end(10), Some((600, AbortKind::Stall)));
     }
 }

@@ -14,7 +14,10 @@ use super::{
     operations::Operations,
     patterns::{Meaning, Pattern},
 };
-use crate::programs::{calls::shorten, leaders::Leaders, log::Log};
+use crate::{
+    monitor::watchdog::AbortKind,
+    programs::{calls::shorten, leaders::Leaders, log::Log},
+};
 
 /// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
 pub const MARK: &str = "@detcd ";
@@ -153,7 +156,7 @@ impl Reader {
                 self.checks.find(Kind::Fenced, name).write(if writer.is_empty() { program } else { writer }, token);
             }
             Meaning::Apply(name) => self.checks.find(Kind::Applied, name).apply(program, value),
-            Meaning::Fail => self.log.blame("check", program, format!("{program} says: {value}")),
+            Meaning::Fail => self.log.blame(AbortKind::Check, program, format!("{program} says: {value}")),
             Meaning::Note => self.log.note(program, value),
             Meaning::Expected => {}
         }
@@ -175,7 +178,7 @@ impl Reader {
                     Some(program) => format!("{program} has printed no line that matches '{}'", pattern.regex),
                     None => format!("no program has printed a line that matches '{}'", pattern.regex),
                 };
-                self.log.blame("check", who.unwrap_or("check"), why);
+                self.log.blame(AbortKind::Check, who.unwrap_or("check"), why);
             }
         }
     }

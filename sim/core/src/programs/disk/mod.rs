@@ -143,7 +143,7 @@ impl GuestDisk {
 
 impl Storage for GuestDisk {
     fn announce(&self, op: &DiskOp<'_>) -> bool {
-        if let Some(operation) = trigger::word_of(op.kind).filter(|_| self.is_surveyed) {
+        if let Some(operation) = trigger::operation_of(op.kind).filter(|_| self.is_surveyed) {
             self.log.record(&self.machine, ProgramEvent::FileOp { operation, path: op.path.into() });
         }
         self.reach(Moment::Before, op)

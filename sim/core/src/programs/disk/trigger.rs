@@ -2,18 +2,19 @@
 use std::fmt;
 
 use detcd_guest::{DiskOp, DiskOpKind, HOME};
+use detcd_history::FileOperation;
 use detcd_oracle::programs::begins_with;
 
 use crate::programs::calls::Moment;
 
-/// Each operation with its word in a scenario.
-const OPERATIONS: [(DiskOpKind, &str); 6] = [
-    (DiskOpKind::Sync, "fsync"),
-    (DiskOpKind::Write, "write_file"),
-    (DiskOpKind::Truncate, "truncate"),
-    (DiskOpKind::Create, "create_file"),
-    (DiskOpKind::Rename, "rename"),
-    (DiskOpKind::Remove, "remove_file"),
+/// The operations for which a trigger can wait, as a guest and as a history name them.
+const OPERATIONS: [(DiskOpKind, FileOperation); 6] = [
+    (DiskOpKind::Sync, FileOperation::Sync),
+    (DiskOpKind::Write, FileOperation::Write),
+    (DiskOpKind::Truncate, FileOperation::Truncate),
+    (DiskOpKind::Create, FileOperation::Create),
+    (DiskOpKind::Rename, FileOperation::Rename),
+    (DiskOpKind::Remove, FileOperation::Remove),
 ];
 
 /// Its text has the form `before|after OPERATION [COUNT] [of PATH]`.
@@ -26,9 +27,14 @@ pub struct FileTrigger {
     pub path: String,
 }
 
+/// Returns `None` if no trigger can wait for this kind of operation.
+pub fn operation_of(kind: DiskOpKind) -> Option<FileOperation> {
+    OPERATIONS.into_iter().find(|(other, _)| *other == kind).map(|(_, operation)| operation)
+}
+
 /// Returns the word for an operation, or `None` if no trigger can wait for it.
 pub fn word_of(kind: DiskOpKind) -> Option<&'static str> {
-    OPERATIONS.into_iter().find(|(other, _)| *other == kind).map(|(_, word)| word)
+    operation_of(kind).map(FileOperation::word)
 }
 
 /// Whether the pattern matches the whole path. `*` stands for any characters other than `/`. A pattern that ends with
@@ -42,13 +48,20 @@ pub fn matches_path(path: &str, pattern: &str) -> bool {
 }
 
 impl FileTrigger {
+    pub fn new(moment: Moment, operation: FileOperation, count: u64, path: &str) -> FileTrigger {
+        let (kind, _) = OPERATIONS.into_iter().find(|(_, it)| *it == operation).expect("each operation is listed");
+        FileTrigger { moment, kind, count, path: path.to_owned() }
+    }
+
     /// Returns `None` if the text is not about an operation on a file.
     ///
     /// # Errors
     /// The result is an error if the text is about such an operation, but has a mistake.
     pub fn parse(text: &str) -> Option<Result<FileTrigger, String>> {
-        let (kind, word) =
-            text.split_whitespace().take(2).find_map(|word| OPERATIONS.into_iter().find(|(_, it)| *it == word))?;
+        let (kind, word) = text
+            .split_whitespace()
+            .take(2)
+            .find_map(|word| OPERATIONS.into_iter().find(|(_, it)| it.word() == word))?;
         let (head, path) = text.split_once(" of ").unwrap_or((text, ""));
         let trigger = Moment::read(head).map(|(moment, count)| FileTrigger { moment, kind, count, path: path.into() });
         let expected =

@@ -2,7 +2,7 @@
 use std::io;
 
 use detcd_guest::{Disk, Loss};
-use detcd_history::ProgramEvent;
+use detcd_history::{Ending, ProgramEvent};
 use detcd_world::{disk::Paths, seed::Rng};
 
 use super::{Guest, Setup};
@@ -16,7 +16,7 @@ impl Guest {
     pub fn power_off(&self, rng: &mut impl Rng) -> bool {
         let Setup { name, log, net, .. } = &self.0.setup;
         net.power_off(self.address());
-        let was_running = self.end_process("loses power").is_some();
+        let was_running = self.end_process(Ending::LostPower).is_some();
         let losses: Vec<Loss> = self.change_files(|disk| disk.lose_power(rng));
         let more = match losses.len().saturating_sub(LOSSES_SHOWN) {
             0 => None,

@@ -20,7 +20,7 @@ use std::{
 };
 
 use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
-use detcd_history::{ProgramEvent, Text};
+use detcd_history::{Ending, ProgramEvent, Text};
 use detcd_kubernetes::Balancer;
 use detcd_world::{
     clock::SimClock,
@@ -41,7 +41,7 @@ use super::{
     options::{OnExit, ProgramOptions},
     store::StoreLog,
 };
-use crate::monitor::watchdog;
+use crate::monitor::watchdog::{self, AbortKind};
 
 /// The time that a program gets to print the rest of a panic after its first line.
 const PANIC_TIME: Duration = Duration::from_millis(10);
@@ -314,7 +314,7 @@ impl Guest {
 
     fn fail(&self, why: String, running: &Running) {
         let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
-        self.0.setup.log.blame("program", self.name(), why + &lines);
+        self.0.setup.log.blame(AbortKind::Program, self.name(), why + &lines);
     }
 
     fn ended(&self, ending: Result<Exit, Error>) {
@@ -324,7 +324,11 @@ impl Guest {
             Err(error) => return log.give_up(format!("{name} {error}")),
         };
         net.kill(self.address());
-        let Some(running) = self.end_process(&format!("ends with {exit}")) else { return };
+        let how = match exit {
+            Exit::Code(0) => Ending::Succeeded,
+            _ => Ending::Failed { status: exit.to_string().into() },
+        };
+        let Some(running) = self.end_process(how) else { return };
         if running.is_stopping && matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGTERM)) {
             return;
         }
@@ -349,13 +353,13 @@ impl Guest {
         }
     }
 
-    fn end_process(&self, how: &str) -> Option<Running> {
+    fn end_process(&self, how: Ending) -> Option<Running> {
         let Setup { name, log, reader, store, .. } = &self.0.setup;
         self.print_unfinished_lines();
         store.process_ended(name);
         let running = self.0.state.lock().running.take()?;
         running.process.kill();
-        log.record(name, ProgramEvent::Ended { how: how.into() });
+        log.record(name, ProgramEvent::Ended { how });
         reader.ended(name);
         self.report_panic(&running);
         Some(running)
@@ -364,7 +368,7 @@ impl Guest {
     /// Kills the process as SIGKILL would. Returns whether there was a process.
     pub fn kill(&self) -> bool {
         self.0.setup.net.kill(self.address());
-        self.end_process("is killed").is_some()
+        self.end_process(Ending::Killed).is_some()
     }
 
     /// Sends SIGTERM. If the process then ends, only [`Guest::release`] or [`Guest::start`] starts the next one.
@@ -405,7 +409,7 @@ impl Guest {
             let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
             match &state.running {
                 Some(running) => self.fail(why, running),
-                None => self.0.setup.log.blame("program", self.name(), why),
+                None => self.0.setup.log.blame(AbortKind::Program, self.name(), why),
             }
         }
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use detcd_kubernetes::KUBECONFIG;
 use detcd_oracle::programs::{KeyCheck, Machines};
 
-pub use self::search::{Compare, Search};
+pub use self::search::{Compare, Search, SearchedKind};
 use crate::{
     fields::Fields,
     monitor::target::TARGETS,

@@ -2,17 +2,31 @@
 use crate::fields::{Fields, spelling};
 
 /// The kinds of faults that a search injects.
-pub const SEARCHED_KINDS: [&str; 10] = [
-    "hold_watch",
-    "batch_watch",
-    "break_watch",
-    "lose_answer",
-    "expire_lease",
-    "compact",
-    "kill",
-    "power_loss",
-    "pause",
-    "partition",
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SearchedKind {
+    HoldWatch,
+    BatchWatch,
+    BreakWatch,
+    LoseAnswer,
+    ExpireLease,
+    Compact,
+    Kill,
+    PowerLoss,
+    Pause,
+    Partition,
+}
+
+const SEARCHED_KINDS: [(&str, SearchedKind); 10] = [
+    ("hold_watch", SearchedKind::HoldWatch),
+    ("batch_watch", SearchedKind::BatchWatch),
+    ("break_watch", SearchedKind::BreakWatch),
+    ("lose_answer", SearchedKind::LoseAnswer),
+    ("expire_lease", SearchedKind::ExpireLease),
+    ("compact", SearchedKind::Compact),
+    ("kill", SearchedKind::Kill),
+    ("power_loss", SearchedKind::PowerLoss),
+    ("pause", SearchedKind::Pause),
+    ("partition", SearchedKind::Partition),
 ];
 
 #[derive(Debug, Clone)]
@@ -20,7 +34,7 @@ pub struct Search {
     /// The programs that the faults hit.
     pub on: Vec<String>,
     /// The kinds of faults that are not injected.
-    pub skip: Vec<String>,
+    pub skip: Vec<SearchedKind>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -46,11 +60,12 @@ impl Search {
             let doc = "No faults of these kinds are injected. For example, list `kill` if your program keeps its \
                        progress only in memory.";
             let skip = fields.texts("skip", doc).unwrap_or_default();
-            if let Some(kind) = skip.iter().find(|kind| !SEARCHED_KINDS.contains(&kind.as_str())) {
-                let advice = spelling::advice(kind, &SEARCHED_KINDS);
+            let kind_of = |word: &String| SEARCHED_KINDS.iter().find(|(name, _)| name == word).map(|(_, kind)| *kind);
+            if let Some(kind) = skip.iter().find(|word| kind_of(word).is_none()) {
+                let advice = spelling::advice(kind, &SEARCHED_KINDS.map(|(name, _)| name));
                 fields.wrong("skip", format!("a search injects no {kind:?}; {advice}"));
             }
-            Search { on, skip }
+            Search { on, skip: skip.iter().filter_map(kind_of).collect() }
         });
         let search = Some(search).filter(|_| fields.is_set("search"))?;
         if search.on.is_empty() {
