@@ -30,13 +30,33 @@ fn violated(history: &[Stamped]) -> Vec<&'static str> {
 }
 
 #[test]
-fn clients_alone_show_wrong_reads_revisions_and_events() {
-    use InjectedBug::*;
+fn clients_alone_show_nothing_without_a_bug() {
     assert_eq!(violated(&history(None)), [""; 0]);
-    assert_eq!(violated(&history(Some(StaleRead))), ["key_linearizability", "revisions"]);
-    for bug in [WrongRevision, LostWatchUpdate, DuplicateWatchUpdate, AlteredEntry] {
-        assert!(violated(&history(Some(bug))).contains(&"revisions"), "{bug}");
-    }
+}
+
+#[test]
+fn clients_alone_show_stale_read() {
+    assert_eq!(violated(&history(Some(InjectedBug::StaleRead))), ["key_linearizability", "revisions"]);
+}
+
+#[test]
+fn clients_alone_show_wrong_revision() {
+    assert!(violated(&history(Some(InjectedBug::WrongRevision))).contains(&"revisions"));
+}
+
+#[test]
+fn clients_alone_show_lost_watch_update() {
+    assert!(violated(&history(Some(InjectedBug::LostWatchUpdate))).contains(&"revisions"));
+}
+
+#[test]
+fn clients_alone_show_duplicate_watch_update() {
+    assert!(violated(&history(Some(InjectedBug::DuplicateWatchUpdate))).contains(&"revisions"));
+}
+
+#[test]
+fn clients_alone_show_altered_entry() {
+    assert!(violated(&history(Some(InjectedBug::AlteredEntry))).contains(&"revisions"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
     collections::BTreeMap,
+    fs,
     path::Path,
     process::Command,
 };
@@ -17,6 +18,8 @@ use detcd_sim_core::{
     scenario::Scenario,
 };
 use detcd_tests::support::binaries::simulator;
+
+use super::injected_bugs::test_each_bug;
 
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
@@ -35,7 +38,7 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
         // `Hang` and `MemoryLeak` are found by the same watchdog as in the full simulation, which takes long.
         // `GlobalCounter` and `AddressOrder` show only when two runs are compared.
         Hang | MemoryLeak | GlobalCounter | AddressOrder => None,
-        // `storms_find_bugs_by_the_rules_that_they_break` tests these bugs.
+        // The tests in `found_by_a_storm` cover these bugs.
         _ if bug.storm().is_some() => None,
         BlockingCommand => Some("fast/long-commands"),
         LostSnapshotReport => Some("fast/lost-snapshots"),
@@ -44,18 +47,90 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
     }
 }
 
-#[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn the_fast_world_finds_every_injected_bug_of_the_core() {
-    for bug in InjectedBug::value_variants() {
-        let Some(scenario) = scenario(*bug) else { continue };
-        let mut command = Command::new(simulator());
-        command.args(["sweep", &format!("{SCENARIOS}/{scenario}.toml"), "--seeds", SEEDS]);
-        command.args(["--fail-fast", "--jobs", "1", "--inject-bug", &bug.to_string()]);
-        let output = command.current_dir(env!("CARGO_TARGET_TMPDIR")).output().expect("it starts");
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.code() == Some(1) && text.contains("VIOLATED"), "{bug}: {text}");
-    }
+test_each_bug! {
+    module: found_by_a_sweep,
+    check: a_sweep_finds,
+    bugs: bugs_of_the_core,
+    tests: [
+        abrupt_stop,
+        altered_conf_change,
+        altered_entry,
+        blocking_command,
+        doubled_ticks,
+        dropped_appends,
+        duplicate_watch_update,
+        duplicate_write,
+        early_answer,
+        early_commit,
+        early_conf_change,
+        early_durable,
+        early_progress,
+        early_promotion,
+        early_vote,
+        eternal_lease,
+        false_promise,
+        forgotten_commit,
+        forgotten_entry,
+        forgotten_term,
+        forgotten_vote,
+        ignored_compare,
+        ignored_future_start,
+        ignored_leader,
+        ignored_renewal,
+        ignored_snapshot,
+        ignored_watch_filter,
+        late_commit_index,
+        learner_as_voter,
+        lost_answer,
+        lost_heartbeats,
+        lost_operation,
+        lost_proposal,
+        lost_read,
+        lost_snapshot_report,
+        lost_watch_update,
+        lying_disk,
+        miscounted_pre_votes,
+        miscounted_votes,
+        missed_wakeup,
+        missing_previous,
+        old_leader_obeyed,
+        overstated_append,
+        panic,
+        reordered_watch_updates,
+        short_compaction,
+        silent_voter,
+        skipped_fsync,
+        split_revision,
+        stale_read,
+        stale_view,
+        stopped_ticks,
+        stuck_conf_change,
+        swapped_answers,
+        unasked_progress,
+        uncancelled_watch,
+        unchecked_log,
+        unsynced_rename,
+        unsynced_snapshot,
+        watch_from_now,
+        wrong_revision,
+    ],
+}
+
+fn bugs_of_the_core() -> Vec<InjectedBug> {
+    InjectedBug::value_variants().iter().copied().filter(|bug| scenario(*bug).is_some()).collect()
+}
+
+fn a_sweep_finds(bug: InjectedBug) {
+    let scenario = scenario(bug).expect("the fast world can find the bug");
+    // Each sweep has a folder of its own, because these tests run side by side.
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fast-world").join(bug.to_string());
+    fs::create_dir_all(&folder).expect("it can be created");
+    let mut command = Command::new(simulator());
+    command.args(["sweep", &format!("{SCENARIOS}/{scenario}.toml"), "--seeds", SEEDS]);
+    command.args(["--fail-fast", "--jobs", "1", "--inject-bug", &bug.to_string()]);
+    let output = command.current_dir(folder).output().expect("it starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(1) && text.contains("VIOLATED"), "{bug}: {text}");
 }
 
 const STORMS: [&str; 3] = ["elections", "snapshots", "changes"];
@@ -86,13 +161,42 @@ fn storm_file(storm: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn storms_find_bugs_by_the_rules_that_they_break() {
+fn each_bug_of_a_storm_has_a_row() {
     for bug in InjectedBug::value_variants() {
         let has_row = |file| FINDINGS.iter().any(|(other, storm, _)| other == bug && storm_file(storm).ends_with(file));
         assert!(bug.storm().is_none_or(has_row), "{bug}");
     }
-    for (bug, storm, reasons) in FINDINGS {
+}
+
+test_each_bug! {
+    module: found_by_a_storm,
+    check: a_storm_reports_the_broken_rules,
+    bugs: bugs_of_storms,
+    tests: [
+        counted_learner,
+        duplicate_answer,
+        early_durable,
+        early_snapshot,
+        forgotten_commit,
+        forgotten_vote,
+        kept_conflicts,
+        lost_conf_change_error,
+        lost_read_error,
+        lost_snapshot_error,
+        lost_transfer_answer,
+        lost_watch_update,
+        misread_removal,
+        misread_value,
+        stale_read,
+    ],
+}
+
+fn bugs_of_storms() -> Vec<InjectedBug> {
+    FINDINGS.iter().map(|(bug, ..)| *bug).collect()
+}
+
+fn a_storm_reports_the_broken_rules(bug: InjectedBug) {
+    for (_, storm, reasons) in FINDINGS.into_iter().filter(|(other, ..)| *other == bug) {
         let mut missing = reasons.to_vec();
         let found = (1..=100).find(|seed| {
             let mut command = Command::new(simulator());

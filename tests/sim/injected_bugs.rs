@@ -1,13 +1,62 @@
 //! Tests that every injected bug is found, and that every checker finds at least one injected bug. Both must happen
 //! within 100 seeds of the scenarios in [`DETECTIONS`]. As in a sweep, the runs are processes of the simulator's
 //! binary.
-use std::process::Command;
+use std::{collections::BTreeSet, process::Command};
 
-use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
+use clap::ValueEnum;
+use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy, InjectedBug};
 use detcd_tests::support::binaries::simulator;
 
 const SEEDS_MAX: u64 = 100;
 const CALM: &str = "scenarios/mixed/calm.toml";
+
+/// Makes a module with one long test for each name in `tests`, which calls `check` with the bug of that name. A quick
+/// test in the module demands that these are exactly the bugs that the function `bugs` returns.
+macro_rules! test_each_bug {
+    (module: $module:ident, check: $check:ident, bugs: $bugs:ident, tests: [$($test:ident,)+],) => {
+        mod $module {
+            use $crate::sim::injected_bugs::{assert_all_are_tested, bug_of_test};
+
+            $(
+                #[test]
+                #[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
+                fn $test() {
+                    super::$check(bug_of_test(stringify!($test)));
+                }
+            )+
+
+            #[test]
+            fn each_bug_has_a_test() {
+                assert_all_are_tested(&super::$bugs(), &[$(stringify!($test)),+]);
+            }
+        }
+    };
+}
+pub(super) use test_each_bug;
+
+pub(super) fn bug_of_test(test: &str) -> InjectedBug {
+    InjectedBug::from_str(&test.replace('_', "-"), false).unwrap_or_else(|error| panic!("{test}: {error}"))
+}
+
+pub(super) fn assert_all_are_tested(bugs: &[InjectedBug], tests: &[&str]) {
+    let needed: BTreeSet<_> = bugs.iter().map(|bug| bug.to_string().replace('-', "_")).collect();
+    let tests: BTreeSet<_> = tests.iter().map(ToString::to_string).collect();
+    let wrong: Vec<_> = needed.symmetric_difference(&tests).collect();
+    assert!(wrong.is_empty(), "add these names to the list of tests, or remove them from it: {wrong:?}");
+}
+
+fn rows_of(bug: InjectedBug) -> impl Iterator<Item = Detection> {
+    DETECTIONS.into_iter().filter(move |row| row.bug == bug)
+}
+
+fn bugs_found_by(is_meant: fn(FoundBy) -> bool) -> Vec<InjectedBug> {
+    DETECTIONS.iter().filter(|row| is_meant(row.found_by)).map(|row| row.bug).collect()
+}
+
+#[test]
+fn there_are_enough_bugs_to_measure_the_checkers() {
+    assert!(InjectedBug::value_variants().len() >= 50);
+}
 
 /// Returns the first seed with which this checker reports this bug with `message` in its text. Also returns all
 /// checkers that report a violation with that seed.
@@ -42,23 +91,89 @@ fn run(args: &[&str]) -> serde_json::Value {
     })
 }
 
-#[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn checkers_find_injected_bugs() {
-    for Detection { bug, found_by, scenarios } in DETECTIONS {
+test_each_bug! {
+    module: found_by_checkers,
+    check: checkers_find,
+    bugs: bugs_of_checkers,
+    tests: [
+        abrupt_stop,
+        altered_conf_change,
+        altered_entry,
+        blocking_command,
+        doubled_ticks,
+        dropped_appends,
+        dropped_while_stopping,
+        duplicate_watch_update,
+        duplicate_write,
+        early_conf_change,
+        early_durable,
+        early_lock,
+        early_promotion,
+        early_vote,
+        eternal_lease,
+        eternal_token,
+        false_promise,
+        forgotten_vote,
+        ignored_compare,
+        ignored_preview,
+        ignored_renewal,
+        learner_as_voter,
+        lost_commit_notice,
+        lost_snapshot_report,
+        lost_watch_update,
+        lying_disk,
+        miscounted_votes,
+        missed_wakeup,
+        short_compaction,
+        skipped_fsync,
+        stale_read,
+        stale_view,
+        unasked_progress,
+        unbounded_watch,
+        unchecked_lease_keys,
+        unchecked_nested_txn,
+        unchecked_serializable_read,
+        unchecked_watch,
+        uncompacted_hash,
+        unsynced_rename,
+    ],
+}
+
+fn bugs_of_checkers() -> Vec<InjectedBug> {
+    bugs_found_by(|found_by| matches!(found_by, FoundBy::Checker { .. }))
+}
+
+fn checkers_find(bug: InjectedBug) {
+    for Detection { found_by, scenarios, .. } in rows_of(bug) {
         let FoundBy::Checker { name, message } = found_by else { continue };
         let (seed, violated) = first_detection(&bug.to_string(), name, message, scenarios);
         println!("{bug}: found by {name} at seed {seed} (violated: {})", violated.join(", "));
     }
 }
 
+test_each_bug! {
+    module: found_by_an_abort,
+    check: abort_is_a_violation,
+    bugs: bugs_that_abort,
+    tests: [
+        hang,
+        memory_leak,
+        panic,
+        second_cluster,
+        stuck_conf_change,
+        wrong_preview,
+    ],
+}
+
+fn bugs_that_abort() -> Vec<InjectedBug> {
+    bugs_found_by(|found_by| matches!(found_by, FoundBy::Abort(_)))
+}
+
 /// The report of a run that panics, hangs or runs out of memory still has a verdict, the seed and the command that
 /// repeats it.
-#[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn panics_hangs_and_exhausted_memory_are_violations() {
+fn abort_is_a_violation(bug: InjectedBug) {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    for Detection { bug, found_by, scenarios } in DETECTIONS {
+    for Detection { found_by, scenarios, .. } in rows_of(bug) {
         let FoundBy::Abort(reason) = found_by else { continue };
         let scenario = scenarios[0];
         let mut command = Command::new(simulator());
@@ -98,13 +213,24 @@ fn runs_without_a_bug_have_no_violation() {
     }
 }
 
+test_each_bug! {
+    module: found_by_determinism,
+    check: dependence_on_the_process_is_found,
+    bugs: bugs_of_determinism,
+    tests: [
+        address_order,
+        global_counter,
+    ],
+}
+
+fn bugs_of_determinism() -> Vec<InjectedBug> {
+    bugs_found_by(|found_by| matches!(found_by, FoundBy::Determinism))
+}
+
 /// `cargo sim determinism` names the first event that differs between two runs of a seed.
-#[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn dependence_on_the_process_is_found() {
+fn dependence_on_the_process_is_found(bug: InjectedBug) {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    for Detection { bug, scenarios, .. } in DETECTIONS.iter().filter(|row| matches!(row.found_by, FoundBy::Determinism))
-    {
+    for Detection { scenarios, .. } in rows_of(bug).filter(|row| matches!(row.found_by, FoundBy::Determinism)) {
         let mut command = Command::new(simulator());
         command.args(["determinism", scenarios[0], "--inject-bug", &bug.to_string()]);
         let output = command.current_dir(root).output().expect("it starts");

@@ -8,6 +8,7 @@ mod fast_world;
 mod injected_bugs;
 mod install;
 mod names;
+mod parts;
 mod processes;
 mod replay;
 mod serve;

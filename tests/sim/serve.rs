@@ -176,6 +176,25 @@ fn wrong_requests_are_told_what_is_expected() {
 }
 
 #[test]
+fn mistakes_of_a_fault_are_explained() {
+    let server = Server::start("mistakes", &[]);
+    let check = |body: &str, expected: &str| {
+        let (status, answer) = server.control("POST", "/faults", body);
+        assert!(status == 400 && text(&answer["error"]).contains(expected), "{body}: {status} {answer}");
+    };
+    check("{kind}", "not valid JSON");
+    check("[]", "expected a fault such as");
+    check("{}", "kind: missing");
+    check(r#"{"kind":"power_los"}"#, "did you mean power_loss?");
+    check(r#"{"kind":"kill","on":"n9"}"#, "on = \"n9\": unknown; one of leader, ");
+    check(r#"{"kind":"kill","at_ms":[5]}"#, "at_ms: a fault starts as soon as you request it");
+    check(r#"{"kind":"kill","torn":true}"#, "torn: unknown field");
+    check(r#"{"kind":"kill","duration_ms":null}"#, "duration_ms = null: not a value");
+    check(r#"{"kind":"kill","name":"a b"}"#, "expected letters");
+    check(r#"{"kind":"kill","on":"all"}"#, "always costs a cluster of 3 its quorum");
+}
+
+#[test]
 fn wrong_options_are_usage_errors() {
     #[track_caller]
     fn check(args: &[&str], expected: &str) {

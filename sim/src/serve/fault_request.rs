@@ -78,23 +78,4 @@ mod tests {
         assert_eq!((from_ms, until_ms, times), (5_000, 5_000 + DAY_MS, 3));
         assert_eq!(fault.duration_ms.max, DURATION_MS_MAX);
     }
-
-    #[test]
-    fn mistakes_are_explained() {
-        #[track_caller]
-        fn check(body: &str, expected: &str) {
-            let error = read(body).map(|fault| fault.name).unwrap_err();
-            assert!(error.contains(expected), "{error}");
-        }
-        check("{kind}", "not valid JSON");
-        check("[]", "expected a fault such as");
-        check("{}", "kind: missing");
-        check(r#"{"kind":"power_los"}"#, "did you mean power_loss?");
-        check(r#"{"kind":"kill","on":"n9"}"#, "on = \"n9\": unknown; one of leader, ");
-        check(r#"{"kind":"kill","at_ms":[5]}"#, "at_ms: a fault starts as soon as you request it");
-        check(r#"{"kind":"kill","torn":true}"#, "torn: unknown field");
-        check(r#"{"kind":"kill","duration_ms":null}"#, "duration_ms = null: not a value");
-        check(r#"{"kind":"kill","name":"a b"}"#, "expected letters");
-        check(r#"{"kind":"kill","on":"all"}"#, "always costs a cluster of 3 its quorum");
-    }
 }

@@ -96,32 +96,46 @@ fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
 
 /// Tests the exploration itself. A disk that ignores a sync has the same effect as code that forgets the sync. So if
 /// the exploration finds these disk bugs, it would also find a forgotten sync.
-#[test]
-#[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
-fn exploration_finds_missing_and_late_syncs() {
-    let table = [
-        (DiskBug::NoSync("wal", ".tmp"), scripts::append()),
-        (DiskBug::NoSync("wal", ".wal"), scripts::append()),
-        (DiskBug::NoTruncate, scripts::append()),
-        (DiskBug::NoDirSync("var"), scripts::append()),
-        (DiskBug::NoDirSync("data"), scripts::append()),
-        (DiskBug::NoDirSync("member"), scripts::append()),
-        (DiskBug::NoDirSync("wal"), scripts::rotate()),
-        (DiskBug::NoDirSync("snap"), scripts::checkpoint()),
-        (DiskBug::NoSync("snap", ".db"), scripts::checkpoint()),
-        (DiskBug::NoSync("snap", ".snap"), scripts::checkpoint()),
-        (DiskBug::LateRename, scripts::checkpoint()),
-        (DiskBug::EarlySegmentRemoval, scripts::checkpoint()),
-        (DiskBug::NoDirSync("snap"), scripts::install()),
-        (DiskBug::NoSync("snap", ".db"), scripts::install()),
-        (DiskBug::NoSync("snap", ".snap"), scripts::install()),
-    ];
-    for (bug, scripts) in table {
-        let found = scripts.iter().find_map(|script| run(script, Some(bug)).err());
-        match found.unwrap_or_else(|| panic!("the exploration did not find {bug:?}")) {
-            ExploreError::Outcome(what) => println!("{bug:?}: {}", what.lines().next().expect("an error has a text")),
-            // The script itself has failed, which does not count as finding the bug.
-            ExploreError::Script(what) => panic!("{bug:?}: {what}"),
-        }
+fn exploration_finds(bug: DiskBug, scripts: &[Script]) {
+    let found = scripts.iter().find_map(|script| run(script, Some(bug)).err());
+    match found.unwrap_or_else(|| panic!("the exploration did not find {bug:?}")) {
+        ExploreError::Outcome(what) => println!("{bug:?}: {}", what.lines().next().expect("an error has a text")),
+        // The script itself has failed, which does not count as finding the bug.
+        ExploreError::Script(what) => panic!("{bug:?}: {what}"),
     }
+}
+
+/// Makes one long test for each row, which has the test's name, a bug, and the scripts that must show the bug.
+macro_rules! test_each_disk_bug {
+    ($($test:ident: $bug:expr, $scripts:expr;)+) => {
+        mod found_by_exploration {
+            use super::*;
+
+            $(
+                #[test]
+                #[cfg_attr(quick, ignore = "takes long: run cargo xtask test")]
+                fn $test() {
+                    exploration_finds($bug, &$scripts);
+                }
+            )+
+        }
+    };
+}
+
+test_each_disk_bug! {
+    no_sync_wal_tmp_in_append: DiskBug::NoSync("wal", ".tmp"), scripts::append();
+    no_sync_wal_wal_in_append: DiskBug::NoSync("wal", ".wal"), scripts::append();
+    no_truncate_in_append: DiskBug::NoTruncate, scripts::append();
+    no_dir_sync_var_in_append: DiskBug::NoDirSync("var"), scripts::append();
+    no_dir_sync_data_in_append: DiskBug::NoDirSync("data"), scripts::append();
+    no_dir_sync_member_in_append: DiskBug::NoDirSync("member"), scripts::append();
+    no_dir_sync_wal_in_rotate: DiskBug::NoDirSync("wal"), scripts::rotate();
+    no_dir_sync_snap_in_checkpoint: DiskBug::NoDirSync("snap"), scripts::checkpoint();
+    no_sync_snap_db_in_checkpoint: DiskBug::NoSync("snap", ".db"), scripts::checkpoint();
+    no_sync_snap_snap_in_checkpoint: DiskBug::NoSync("snap", ".snap"), scripts::checkpoint();
+    late_rename_in_checkpoint: DiskBug::LateRename, scripts::checkpoint();
+    early_segment_removal_in_checkpoint: DiskBug::EarlySegmentRemoval, scripts::checkpoint();
+    no_dir_sync_snap_in_install: DiskBug::NoDirSync("snap"), scripts::install();
+    no_sync_snap_db_in_install: DiskBug::NoSync("snap", ".db"), scripts::install();
+    no_sync_snap_snap_in_install: DiskBug::NoSync("snap", ".snap"), scripts::install();
 }

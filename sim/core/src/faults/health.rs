@@ -61,25 +61,3 @@ impl Context {
         self.recorder.record(Event::Linked { pairs });
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::monitor::target::numbers;
-
-    #[test]
-    fn healthy_nodes_can_all_talk_to_each_other() {
-        let check = |unaffected: &[usize], divided: &[(usize, usize)], expected: &[usize]| {
-            let unaffected: Vec<_> = unaffected.iter().copied().map(NodeNumber).collect();
-            let is_divided =
-                |a: NodeNumber, b: NodeNumber| divided.contains(&(a.0, b.0)) || divided.contains(&(b.0, a.0));
-            let healthy: Vec<_> = healthy(&numbers(5), &unaffected, is_divided).iter().map(|node| node.0).collect();
-            assert_eq!(healthy, expected);
-        };
-        check(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4, 5]);
-        check(&[1, 3, 5], &[], &[1, 3, 5]);
-        check(&[1, 3], &[], &[]);
-        check(&[1, 2, 3, 4, 5], &[(1, 2), (1, 3), (1, 4), (1, 5)], &[2, 3, 4, 5]);
-        check(&[1, 2, 3, 4], &[(1, 2), (3, 4)], &[]);
-    }
-}

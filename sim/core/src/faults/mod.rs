@@ -180,7 +180,7 @@ impl dyn Fault {
     }
 
     /// Every field with its value, as it appears in a scenario file.
-    pub(crate) fn to_toml(&self) -> Vec<(&'static str, toml::Value)> {
+    pub fn to_toml(&self) -> Vec<(&'static str, toml::Value)> {
         let mut fields = FaultFields::List(Vec::new());
         self.clone_fault().fields(&mut fields);
         let FaultFields::List(list) = fields else { unreachable!("visiting does not change what is done") };

@@ -76,20 +76,3 @@ impl Context {
 
 /// A placeholder for the machine of a voter that was added but not started yet. It counts as a machine that is down.
 const NO_MACHINE: NodeNumber = NodeNumber(0);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quorum_needs_a_majority_connected_to_one_node() {
-        let all = |_| true;
-        assert!(quorum_remains(&numbers(3), |node| node.0 != 2, |_, _| false));
-        assert!(!quorum_remains(&numbers(3), |node| node.0 == 2, |_, _| false));
-        assert!(!quorum_remains(&numbers(4), |node| node.0 > 2, |_, _| false));
-        // The nodes are connected in one direction only.
-        assert!(!quorum_remains(&numbers(3), all, |from, _| from.0 != 1));
-        assert!(quorum_remains(&numbers(1), all, |_, _| true));
-        assert!(!quorum_remains(&numbers(1), |_| false, |_, _| false));
-    }
-}

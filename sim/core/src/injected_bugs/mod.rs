@@ -491,13 +491,3 @@ impl InjectedBug {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn there_are_enough_bugs_to_measure_the_checkers() {
-        assert!(InjectedBug::value_variants().len() >= 50);
-    }
-}

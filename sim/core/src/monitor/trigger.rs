@@ -145,39 +145,3 @@ impl fmt::Display for Trigger {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_trigger_is_printed_as_it_was_read() {
-        for text in [
-            "conf_change_appended",
-            "before fsync",
-            "before fsync 2 after conf_change_appended",
-            "after fsync 3 after fsync",
-            "snapshot_installed 2",
-        ] {
-            assert_eq!(Trigger::parse(text).map(|trigger| trigger.to_string()), Ok(text.to_owned()));
-        }
-        assert_eq!(Trigger::parse("after serving").map(|trigger| trigger.to_string()), Ok("serving".to_owned()));
-    }
-
-    #[test]
-    fn error_messages_name_the_problem() {
-        #[track_caller]
-        fn check(text: &str, why: &str) {
-            let error = Trigger::parse(text).expect_err("it has a mistake");
-            assert!(error.contains(why), "{text}: {error}");
-        }
-        check("", "expected [before|after] EVENT");
-        check("fsync", "before fsync, or after fsync");
-        check("before serving", "the word before works only with fsync");
-        check("fsink", "no event \"fsink\"");
-        check("serving 0", "at least 1");
-        check("serving 2 3", "unexpected \"3\"");
-        check("serving after", "an event following the word after");
-        check("serving after removed now", "unexpected \"now\"");
-    }
-}

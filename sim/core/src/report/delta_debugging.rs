@@ -28,23 +28,3 @@ pub fn minimise<T: Clone>(
     }
     things
 }
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn only_what_is_needed_is_left() {
-        let mut runs = 0;
-        let ends = Instant::now() + Duration::from_secs(60);
-        let left = minimise((0..100).collect(), ends, |candidates| {
-            let fails = |candidate: &Vec<i32>| [17, 18, 70].iter().all(|needed| candidate.contains(needed));
-            runs += candidates.len();
-            candidates.iter().position(fails)
-        });
-        assert_eq!(left, [17, 18, 70]);
-        assert!(runs < 400, "{runs}");
-    }
-}

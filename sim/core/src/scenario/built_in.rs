@@ -68,15 +68,3 @@ pub fn similar(file: &str) -> Vec<&'static str> {
     names.sort();
     names.into_iter().map(|(_, name)| name).take(SIMILAR_MAX).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_with_a_mistake_is_similar_to_the_right_one() {
-        assert_eq!(similar("crash/leader-powerloss").first(), Some(&"crash/leader-power-loss"));
-        assert_eq!(similar("scenarios/leader-power-loss.toml").first(), Some(&"crash/leader-power-loss"));
-        assert!(similar("x.toml").is_empty());
-    }
-}

@@ -58,21 +58,3 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
     });
     settings.chain(faults).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_that_a_world_lacks_is_named_at_once() {
-        let error =
-            |text: &str| Scenario::parse("x.toml", &format!("claim = 'Nothing.'\n{text}")).unwrap_err().to_string();
-        let text = error("world = 'fast'\ncluster.jwt = true\nworkload = { users = 1, fragment_percent = 5 }");
-        assert!(text.contains("cluster.jwt; workload.fragment_percent; workload.users; remove that"), "{text}");
-        assert!(error("network.doubled_percent = 1").contains("only the fast world has network.doubled_percent"));
-        let faults = "faults = [{ kind = 'random_operators', period_ms = 5, at_ms = [1], duration_ms = 9 }, \
-                      { kind = 'replace_member', at_ms = [1], duration_ms = 9 }]";
-        assert!(error(faults).contains("only the fast world has this fault"));
-        assert!(error(&format!("world = 'fast'\n{faults}")).contains("beside random_operators"));
-    }
-}

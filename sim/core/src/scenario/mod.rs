@@ -19,9 +19,7 @@ mod lacking;
 mod network;
 mod programs;
 pub mod schedule;
-mod swarm;
-#[cfg(test)]
-pub(crate) mod tests;
+pub mod swarm;
 mod world;
 
 use std::{collections::BTreeSet, io, path::Path};

@@ -269,21 +269,3 @@ impl fmt::Display for WriteTrigger {
         if self.key.is_empty() { Ok(()) } else { write!(f, "{before_key}{}", self.key) }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_trigger_is_printed_as_it_was_read() {
-        for text in
-            ["before write", "after write 2", "after write 3 to a to b", "before delete 2 of a to b", "after create"]
-        {
-            assert_eq!(WriteTrigger::parse(text, "a").unwrap().unwrap().to_string(), text);
-        }
-        for text in ["write", "after write 0", "after write 1 2", "after delete to a", "at create"] {
-            assert!(WriteTrigger::parse(text, "a").unwrap().is_err(), "{text}");
-        }
-        assert!(WriteTrigger::parse("after fsync", "a").is_none());
-    }
-}

@@ -243,16 +243,19 @@ fn compare(it: &pb::Compare) -> Compare {
 #[cfg(test)]
 mod tests {
     use detcd_world::seed::Seed;
+    use toml::de::DeTable;
 
     use super::*;
     use crate::{
-        scenario::Scenario,
-        workload::{Known, draw_request},
+        fields::{Fields, Source},
+        workload::{Known, WorkloadOptions, draw_request},
     };
 
     #[test]
     fn a_message_has_the_words_of_the_request_that_it_was_made_from() {
-        let workload = Scenario::parse("test", "claim = 'It holds.'").unwrap().workload;
+        let source = Source::new("");
+        let document = DeTable::parse("").unwrap();
+        let workload = WorkloadOptions::read(&mut Fields::root(&source, document.get_ref()));
         let mut compared = 0;
         for seed in 0..500 {
             let drawn = draw_request(Seed(seed), "value".into(), &workload, &Known::default());

@@ -84,29 +84,3 @@ impl fmt::Display for FileTrigger {
         if self.path.is_empty() { Ok(()) } else { write!(f, " of {}", self.path) }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_trigger_is_printed_as_it_was_read() {
-        for text in ["before fsync", "after rename 2", "after write_file 3 of a of b", "before truncate of wal/*"] {
-            assert_eq!(FileTrigger::parse(text).unwrap().unwrap().to_string(), text);
-        }
-        for text in ["rename", "after fsync 0", "after rename to a", "before fsync 2 after serving"] {
-            assert!(FileTrigger::parse(text).unwrap().is_err(), "{text}");
-        }
-        assert!(FileTrigger::parse("after write 2").is_none());
-    }
-
-    #[test]
-    fn a_pattern_matches_a_whole_path_or_everything_below_a_directory() {
-        for pattern in ["", "data/", "data/*.log", "/machine/data/1.log", "./data/1.log", "*/*"] {
-            assert!(matches_path("data/1.log", pattern), "{pattern}");
-        }
-        for pattern in ["data", "*.log", "data/*.l", "/data/"] {
-            assert!(!matches_path("data/1.log", pattern), "{pattern}");
-        }
-    }
-}

@@ -118,16 +118,10 @@ fn faults(draw: &mut Draw, ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
 
     #[test]
-    fn every_drawn_scenario_is_valid_and_every_fault_is_drawn() {
-        let mut all = String::new();
-        for seed in 0..500 {
-            let text = format!("claim = \"Nothing.\"\n{}", draw(seed));
-            Scenario::parse("swarm", &text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
-            all += &text;
-        }
+    fn every_fault_is_drawn() {
+        let all: String = (0..500).map(draw).collect();
         assert!(FAULTS.iter().all(|fault| all.contains(&(scaled(fault, Election(100)) + ", on ="))));
     }
 }

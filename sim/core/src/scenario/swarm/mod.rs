@@ -85,27 +85,8 @@ fn fault_list(faults: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::faults::{ADDING, DESTRUCTIVE, MILD, OPERATOR, STOPPING, TRIALS, TRIGGERS, is_sure, occurrences};
     use super::*;
-    use crate::scenario::Scenario;
-
-    #[test]
-    fn every_drawn_scenario_is_valid() {
-        let mut texts = BTreeSet::new();
-        for seed in 0..2_000 {
-            let text = format!("claim = \"Nothing.\"\n{}", draw(seed));
-            if let Err(error) = Scenario::parse("swarm", &text) {
-                panic!("seed {seed}: {error}\n{text}");
-            }
-            // Two seeds may give the same text for a run of drills, because such a run picks its scripts only while it
-            // runs.
-            // Runs with a backlog have few variants, too.
-            let has_few_variants = text.contains("cluster.nodes = 1\n") || text.contains("1_500_000");
-            assert!(has_few_variants || texts.insert(text), "seed {seed} draws the scenario of another seed");
-        }
-    }
 
     #[test]
     fn a_learner_that_stays_leaves_room_for_another_one() {
@@ -114,15 +95,6 @@ mod tests {
         assert!(!with_learner.is_empty());
         for text in with_learner {
             assert!(text.contains("learners_max = 2"), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_single_node_gets_no_partition() {
-        let single: Vec<_> = (0..5_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
-        assert!(single.len() > 100);
-        for text in single {
-            assert!(!text.contains("'partition'"), "{text}");
         }
     }
 
@@ -154,20 +126,6 @@ mod tests {
     }
 
     #[test]
-    fn writes_do_not_queue_for_slow_computations() {
-        let mut queueing = 0;
-        for seed in (0..2_000).chain([20261230010748]) {
-            let drawn: toml::Table = draw(seed).parse().expect("valid TOML");
-            let cluster = &drawn["cluster"];
-            if cluster.get("limits").is_some_and(|limits| limits.get("parallel_write_work_max").is_some()) {
-                assert!(cluster["computation_us"].as_integer().is_some_and(|us| us <= 1_000), "seed {seed}: {cluster}");
-                queueing += 1;
-            }
-        }
-        assert!(queueing > 20, "{queueing}");
-    }
-
-    #[test]
     fn no_scenario_has_only_faults_that_may_miss() {
         for kind in ["one_io_error", "refused_removal", "latency", "loss", "pause"] {
             assert!(!is_sure(&format!("kind = '{kind}', on = 'any'")), "{kind}");
@@ -188,14 +146,6 @@ mod tests {
             let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
             assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault) || is_planned(fault)), "{text}");
         }
-    }
-
-    #[test]
-    fn only_followers_get_an_old_disk_that_they_cannot_recognise() {
-        let all: String = (0..3_000).map(draw).collect();
-        let old_disks: Vec<_> = all.lines().filter(|line| line.contains("'disk_rollback', on")).collect();
-        assert!(!old_disks.is_empty());
-        assert!(old_disks.iter().all(|line| line.contains("on = 'follower'")));
     }
 
     #[test]

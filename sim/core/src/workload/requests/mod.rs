@@ -321,100 +321,27 @@ impl Drawing<'_> {
 
 #[cfg(test)]
 mod tests {
-    use detcd_oracle::{
-        describe,
-        model::{Refusal, validity},
-    };
+    use toml::de::DeTable;
 
     use super::*;
-    use crate::scenario::Scenario;
-
-    fn requests(count: u64) -> Vec<Request> {
-        let scenario = Scenario::parse(
-            "test",
-            "claim = 'Nothing.'\nworkload.mix = { contest = 20, maintenance = 9, alarm = 1, rare = 9 }",
-        )
-        .unwrap();
-        let values = [("k1".into(), "v1".into()), ("k2".into(), "v2".into())].into();
-        let known = Known { revision: 100, values, leases: [10, 11].into(), ..Known::default() };
-        let request = |seed| draw_request(Seed(seed), format!("c1-{seed}"), &scenario.workload, &known);
-        (0..count).map(request).collect()
-    }
+    use crate::fields::{Fields, Source};
 
     #[test]
     fn the_values_of_a_request_stay_within_the_limit_of_members() {
-        let scenario = Scenario::parse("test", "claim = 'Nothing.'\nworkload.value_bytes_max = 1_000_000").unwrap();
+        let text = "value_bytes_max = 1_000_000";
+        let source = Source::new(text);
+        let document = DeTable::parse(text).unwrap();
+        let options = WorkloadOptions::read(&mut Fields::root(&source, document.get_ref()));
         let known = Known::default();
         let mut drawing = Drawing {
             draw: Seed(1).draws(),
             name: "c1-1".into(),
-            options: &scenario.workload,
+            options: &options,
             known: &known,
             values: 0,
             bytes_left: REQUEST_BYTES_MAX,
         };
         let bytes: usize = (0..200).map(|_| drawing.value().len()).sum();
         assert!((REQUEST_BYTES_MAX..3 << 19).contains(&bytes), "{bytes}");
-    }
-
-    #[test]
-    fn few_requests_are_invalid() {
-        let mistakes: Vec<_> = requests(10_000).iter().filter_map(|request| validity::check(request).err()).collect();
-        for mistake in [Refusal::EmptyKey, Refusal::DuplicateKey] {
-            let count = mistakes.iter().filter(|other| **other == mistake).count();
-            assert!((10..300).contains(&count), "{count} requests have the mistake: {mistake}");
-        }
-    }
-
-    #[test]
-    fn requests_use_the_whole_api() {
-        let all: String = requests(5_000).iter().map(|request| describe::request(request) + "\n").collect();
-        let parts = [
-            "ignore-value",
-            "prev-kv",
-            "revision=",
-            "limit=",
-            "serializable",
-            "keys-only",
-            "count-only",
-            "sort=Value/Descending",
-            "sort=Modified/Unspecified",
-            "min-modified=",
-            "max-created=",
-            "compare-and-set",
-            "delete k1",
-            "..l",
-            "created > ",
-            "value != ",
-            "else {txn [",
-            "bytes more",
-            " lease=a",
-            "grant lease",
-            "renew lease b",
-            "revoke lease",
-            "compact at revision",
-            "physical",
-            "ignore-lease",
-            "lease != ",
-            "time to live",
-            "list leases",
-            "lock as",
-            "unlock",
-            "campaign as",
-            "proclaim",
-            "resign as",
-            "leader of",
-            "observe",
-            "raise alarm CORRUPT",
-            "disarm alarm",
-            "hashkv",
-            "save snapshot",
-            "GET /readyz",
-        ];
-        for part in parts {
-            assert!(all.contains(part), "no request has {part}");
-        }
-        let only_reads = |request: &&Request| matches!(request, Request::Txn(_)) && !request.writes();
-        assert!(requests(1_000).iter().any(|request| only_reads(&request)));
     }
 }

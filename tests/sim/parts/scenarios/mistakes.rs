@@ -1,8 +1,7 @@
-//! The exact error message for each class of mistake, the validity of all scenario files, and the schema.
-use std::{collections::BTreeSet, fs, path::PathBuf};
+//! The exact error message for each class of mistake in a scenario.
+use std::path::Path;
 
-use super::*;
-use crate::{fields::Span, monitor::trigger::event_names};
+use detcd_sim_core::scenario::{Scenario, built_in::similar};
 
 /// The error messages for this text in a file called `x.toml`.
 fn mistakes(text: &str) -> String {
@@ -450,104 +449,6 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn only_the_claim_is_required() {
-    let scenario = Scenario::parse("x.toml", "claim = \"It holds.\"").unwrap();
-    assert_eq!(scenario.network.clients, scenario.network.nodes);
-    assert_eq!((scenario.expect.acknowledged_min, scenario.expect.under_fault_min), (2_000, 0));
-    assert_eq!(
-        scenario.bounds,
-        Bounds { recovery_ms: scenario.recovery_phase_ms, latency_ms: 500, failed_calls: None, is_exact: false }
-    );
-}
-
-#[test]
-fn numbers_ranges_and_names_are_read() {
-    let text = r#"
-        claim = "It holds."
-        network = { loss_percent = 0.25, clients = { latency_us_min = 5 } }
-        faults = [
-            { kind = "kill", every_ms = 9_000, duration_ms = [10, 20] },
-            { kind = "loss", name = "half", on = "n2", at_ms = [5], duration_ms = 1, percent = [0, 50.5], links = "all" },
-        ]
-        expect.must_take_effect = ["half"]
-    "#;
-    let scenario = Scenario::parse("x.toml", text).unwrap();
-    assert_eq!(scenario.network.nodes.loss_ppm, 2_500);
-    assert_eq!(scenario.network.clients, Link { latency_us_min: 5, ..scenario.network.nodes });
-    assert_eq!((scenario.expect.under_fault_min, scenario.expect.must_take_effect), (100, vec!["half".to_owned()]));
-    let [kill, loss] = &scenario.faults[..] else { panic!("there are two") };
-    assert_eq!((kill.name.as_str(), kill.duration_ms, kill.keep_quorum), ("kill", Span { min: 10, max: 20 }, true));
-    assert_eq!(loss.timing, Timing::At(vec![5]));
-    insta::assert_debug_snapshot!(loss.fault, @r"
-    Loss {
-        links: All,
-        ppm: Span {
-            min: 0,
-            max: 505000,
-        },
-    }
-    ");
-}
-
-#[test]
-fn triggers_know_every_node_event() {
-    let source = include_str!("../../../../node/core/src/event/mod.rs");
-    let names = source.lines().filter_map(|line| line.trim().strip_prefix("NodeEvent::")?.split('"').nth(1));
-    assert_eq!(event_names().collect::<BTreeSet<_>>(), names.collect::<BTreeSet<_>>());
-}
-
-fn scenarios_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios")
-}
-
-/// All scenario files, each with its path below `scenarios` and without `.toml`.
-pub fn all_scenarios() -> Vec<(String, Scenario)> {
-    let list = |dir: PathBuf| {
-        let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-        let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-        paths.sort();
-        paths
-    };
-    let files = list(scenarios_dir()).into_iter().filter(|path| path.is_dir()).flat_map(list);
-    let scenarios = files.map(|path| {
-        let name = path.strip_prefix(scenarios_dir()).unwrap().with_extension("");
-        let scenario = Scenario::load(&path).unwrap_or_else(|error| panic!("{error}"));
-        (name.to_str().unwrap().to_owned(), scenario)
-    });
-    scenarios.collect()
-}
-
-/// The scenarios that are swept after every change.
-pub const STANDARD: [&str; 11] = [
-    "clock/drift-and-pause",
-    "crash/all-lose-power",
-    "crash/leader-power-loss",
-    "crash/rolling-power-loss",
-    "disk/slow-fsync-leader",
-    "mixed/calm",
-    "network/bridge",
-    "network/flapping",
-    "network/isolated-member-reads",
-    "network/one-way-leader",
-    "network/resets-and-half-open",
-];
-
-#[test]
-fn the_claim_of_each_of_our_scenarios_is_one_sentence() {
-    for (name, Scenario { claim, .. }) in all_scenarios() {
-        assert!(claim.ends_with('.') && !claim.contains(['!', '?']) && !claim.contains(". "), "{name}: {claim}");
-    }
-}
-
-#[test]
-fn all_scenario_files_are_valid() {
-    let names: Vec<_> = all_scenarios().into_iter().map(|(name, _)| name).collect();
-    for name in STANDARD {
-        assert!(names.iter().any(|other| other == name), "{name} is missing");
-    }
-}
-
-#[test]
 fn mistakes_of_calls() {
     #[track_caller]
     fn check(calls: &str, expected: &str) {
@@ -563,4 +464,23 @@ fn mistakes_of_calls() {
     check(&format!("{}, {}", call(1, 2, 1), call(2, 1, 1)), "a call is before one with an earlier time");
     check(&call(1, 1, 1).replace("put", "get"), "unknown variant `get`");
     check(&call(1, 1, 1).replace("key", "colour"), "unknown field `colour`");
+}
+
+#[test]
+fn all_that_a_world_lacks_is_named_at_once() {
+    let error = |text: &str| Scenario::parse("x.toml", &format!("claim = 'Nothing.'\n{text}")).unwrap_err().to_string();
+    let text = error("world = 'fast'\ncluster.jwt = true\nworkload = { users = 1, fragment_percent = 5 }");
+    assert!(text.contains("cluster.jwt; workload.fragment_percent; workload.users; remove that"), "{text}");
+    assert!(error("network.doubled_percent = 1").contains("only the fast world has network.doubled_percent"));
+    let faults = "faults = [{ kind = 'random_operators', period_ms = 5, at_ms = [1], duration_ms = 9 }, \
+                  { kind = 'replace_member', at_ms = [1], duration_ms = 9 }]";
+    assert!(error(faults).contains("only the fast world has this fault"));
+    assert!(error(&format!("world = 'fast'\n{faults}")).contains("beside random_operators"));
+}
+
+#[test]
+fn a_name_with_a_mistake_is_similar_to_the_right_one() {
+    assert_eq!(similar("crash/leader-powerloss").first(), Some(&"crash/leader-power-loss"));
+    assert_eq!(similar("scenarios/leader-power-loss.toml").first(), Some(&"crash/leader-power-loss"));
+    assert!(similar("x.toml").is_empty());
 }
