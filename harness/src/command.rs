@@ -1,7 +1,7 @@
 //! A test describes an unchanged binary with a [`Command`].
 use std::{fmt::Display, path::Path};
 
-use detcd_sim_core::programs::{OnExit, ProgramOptions, User};
+use detcd_sim_core::scenario::programs::{OnExit, ProgramOptions, User};
 
 /// A `Command` describes the binary that [`World::start_command`](crate::World::start_command) starts.
 ///

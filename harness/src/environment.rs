@@ -7,7 +7,8 @@ use std::{
     thread,
 };
 
-use detcd_sim_core::{report::program, scenario::Scenario};
+use detcd_engine::report::program;
+use detcd_sim_core::scenario::Scenario;
 
 /// This variable names the only seed to run.
 const SEED: &str = "DETCD_SEED";

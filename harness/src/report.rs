@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use detcd_engine::report::{self, RunResult, Summary};
 use detcd_history::Event;
-use detcd_sim_core::report::{self, RunResult, Summary};
 
 use crate::{
     environment::{self, Replay},

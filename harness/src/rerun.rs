@@ -14,11 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_sim_core::{
-    engine::runner::Run,
-    monitor::recorder::guest_calls::is_same_event,
-    report::{event_lines, symptom::symptoms},
-};
+use detcd_engine::report::{event_lines, symptom::symptoms};
+use detcd_sim_core::{monitor::recorder::guest_calls::is_same_event, run::Run};
 
 use crate::{environment::Replay, shrink::Attempt};
 

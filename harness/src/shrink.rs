@@ -1,11 +1,12 @@
 //! Removes faults from a failed run for as long as the run still fails in the same way.
 use std::time::{Duration, Instant};
 
-use detcd_history::failure::Failure;
-use detcd_sim_core::{
-    engine::runner::{self, Plan, Run},
+use detcd_engine::{
     report::{delta_debugging::minimise, repro::Repro, symptom::symptoms},
+    runner::{self, Plan},
 };
+use detcd_history::failure::Failure;
+use detcd_sim_core::run::Run;
 
 /// Shrinking stops after this time, because the user is waiting for a failure that has already been found.
 const TIME: Duration = Duration::from_secs(15);

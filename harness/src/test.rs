@@ -12,14 +12,14 @@ use std::{
     time::Duration,
 };
 
-use detcd_sim_core::{
-    engine::{
-        repetition::{self, REPETITION},
-        runner::{self, Plan, Program},
-    },
-    monitor::watchdog::{Abort, FailedCheck},
-    programs::{PROGRAMS, Stop},
+use detcd_engine::{
+    repetition::{self, REPETITION},
     report::{repro::idle_faults, symptom::symptoms},
+    runner::{self, Plan, Program},
+};
+use detcd_programs::{PROGRAMS, Stop};
+use detcd_sim_core::{
+    monitor::watchdog::{Abort, FailedCheck},
     scenario::{Scenario, schedule::Schedule},
 };
 use detcd_world::seed::Seed;

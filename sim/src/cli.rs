@@ -5,7 +5,8 @@ use clap::{
     CommandFactory, FromArgMatches, Parser, Subcommand,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use detcd_sim_core::{fields::spelling, injected_bugs, report::program, scenario::built_in};
+use detcd_engine::report::program;
+use detcd_sim_core::{fields::spelling, injected_bugs, scenario::built_in};
 
 use crate::commands::{
     bench, check_history, churn,

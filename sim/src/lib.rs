@@ -1,4 +1,4 @@
-//! `cargo sim`: the commands of the simulator, which is in `sim/core`.
+//! `cargo sim`: the commands of the simulator, which is in `sim/engine` and the crates below it.
 //!
 //! `cli` parses the command line and starts one of the `commands`. The commands may use the other parts, which do not
 //! use each other:
@@ -7,16 +7,10 @@
 //! - `serve` runs a cluster for programs outside of the simulator, at real ports.
 //! - `real` runs a scenario against real processes.
 //! - `replay` steps the core through recordings of real members.
-//! - `spaces` visits every state of the core within small bounds.
-//! - `fuzz` gives damaged input to the readers of files and messages.
-//! - `power` measures how soon injected bugs are found.
 pub mod cli;
 mod commands;
-mod fuzz;
-mod power;
 #[cfg(target_os = "linux")]
 mod real;
 pub mod replay;
 mod serve;
-mod spaces;
 mod sweeps;

@@ -2,12 +2,10 @@
 //! checkers must notice the change.
 use std::{sync::LazyLock, time::Duration};
 
+use detcd_engine::runner::{self, Plan};
 use detcd_history::{Alarm, AlarmKind, Answer, Body, Event, Maintenance, Outcome, Request, Stamped};
 use detcd_oracle::checkers::{self, CheckerConfig, Checkers, Retention, Verdict};
-use detcd_sim_core::{
-    engine::runner::{self, Plan},
-    scenario::Scenario,
-};
+use detcd_sim_core::{run::options::checker_config, scenario::Scenario};
 
 const SCENARIO: &str = "claim = 'Clients use the whole API.'
 run_ms = 8_000
@@ -21,7 +19,7 @@ static RUN: LazyLock<(CheckerConfig, Vec<Stamped>)> = LazyLock::new(|| {
     let plan = Plan::new(Scenario::parse("the scenario", SCENARIO).unwrap(), 1);
     let run = runner::run(&plan, &|_| {});
     assert!(run.checkers.iter().all(|(_, verdict)| matches!(verdict, Verdict::Holds { .. })), "{:#?}", run.checkers);
-    (runner::checker_config(&plan.scenario), run.history)
+    (checker_config(&plan.scenario), run.history)
 });
 
 #[track_caller]
@@ -134,5 +132,5 @@ fn answers_of_another_cluster_are_found_unless_the_history_explains_them() {
     let mut run = runner::run(&plan, &|_| {});
     assert!(run.checkers.iter().all(|(_, verdict)| matches!(verdict, Verdict::Holds { .. })), "{:#?}", run.checkers);
     run.history.retain(|stamped| !matches!(stamped.event, Event::OwnCluster { .. }));
-    assert_violated("answers", &runner::checker_config(&plan.scenario), &run.history);
+    assert_violated("answers", &checker_config(&plan.scenario), &run.history);
 }

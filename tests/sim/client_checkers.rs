@@ -1,13 +1,10 @@
 //! The checkers for real processes see only the clients' events. These tests show that this is enough to find bugs.
 use std::time::Duration;
 
+use detcd_engine::runner::{self, Plan};
 use detcd_history::{Answer, Body, Event, Outcome, Stamped, Watched};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
-use detcd_sim_core::{
-    engine::runner::{self, Plan},
-    injected_bugs::InjectedBug,
-    scenario::Scenario,
-};
+use detcd_sim_core::{injected_bugs::InjectedBug, scenario::Scenario};
 
 const SCENARIO: &str = "claim = 'Nothing.'
     world = 'fast'

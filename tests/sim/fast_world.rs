@@ -10,11 +10,12 @@ use std::{
 
 use clap::ValueEnum;
 use detcd_core::event::{NodeEvent, Role};
+use detcd_engine::runner::{self, Plan};
 use detcd_history::{Event, ExitKind, OperatorRequest, Stamped, Watched};
 use detcd_oracle::checkers::Verdict;
 use detcd_sim_core::{
-    engine::runner::{self, Plan, Run},
     injected_bugs::InjectedBug::{self, *},
+    run::Run,
     scenario::Scenario,
 };
 use detcd_tests::support::binaries::simulator;

@@ -1,7 +1,7 @@
 //! This check verifies that nothing is applied twice.
 use std::fmt::Display;
 
-use detcd_sim_core::programs::checks;
+use detcd_programs::checks;
 
 use crate::{
     coverage::{Check, Kind},

@@ -1,7 +1,7 @@
 //! This check verifies that a lock has one holder at a time.
 use std::fmt::Display;
 
-use detcd_sim_core::programs::checks;
+use detcd_programs::checks;
 
 use crate::{
     coverage::{Check, Kind},

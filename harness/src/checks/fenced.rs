@@ -1,7 +1,7 @@
 //! This check verifies fencing: a program that has lost a lock must not write any more.
 use std::fmt::Display;
 
-use detcd_sim_core::programs::checks;
+use detcd_programs::checks;
 
 use crate::{
     coverage::{Check, Kind},

@@ -14,8 +14,9 @@ use std::{
     time::Duration,
 };
 
+use detcd_engine::runner::Inside;
 use detcd_history::NodeNumber;
-use detcd_sim_core::{engine::runner::Inside, programs::calls::Calls};
+use detcd_programs::calls::Calls;
 use detcd_world::{
     addresses::{CLIENT_PORT, node_ip},
     net::{ProcessNet, SimStream},

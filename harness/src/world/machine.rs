@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_history::{Ending, Event, NodeNumber, ProgramEvent};
-use detcd_oracle::programs::Verb;
-use detcd_sim_core::programs::{
-    Guest, Pause,
-    calls::{Moment, WriteTrigger},
+use detcd_programs::Guest;
+use detcd_sim_core::{
+    faults::programs::{Paused, ProgramMachine},
+    monitor::trigger::{Moment, Verb, WriteTrigger},
 };
 use detcd_world::{cluster::PauseId, executor::Process};
 use futures::{
@@ -42,7 +42,7 @@ pub struct Machine {
 pub(crate) enum Runs {
     Member { number: NodeNumber, pause: Arc<Mutex<Option<PauseId>>> },
     Program { start: Arc<Start>, process: Arc<Mutex<Process>> },
-    Guest { guest: Guest, pause: Arc<Mutex<Option<Pause>>> },
+    Guest { guest: Guest, pause: Arc<Mutex<Option<Paused>>> },
 }
 
 impl Machine {
@@ -65,7 +65,7 @@ impl Machine {
                 self.world.inside().cluster.net.power_off(self.ip);
                 self.end_program(process, Ending::LostPower);
             }
-            Runs::Guest { guest, .. } => drop(guest.power_off(&mut self.world.next_seed("power").rng())),
+            Runs::Guest { guest, .. } => drop(guest.power_off(Some(self.world.next_seed("power")))),
         }
     }
 

@@ -13,15 +13,14 @@ use std::{
     time::Duration,
 };
 
+use detcd_engine::runner::Inside;
 use detcd_history::{ExitKind, NodeNumber, ProgramEvent};
-use detcd_sim_core::{
-    engine::runner::Inside,
-    programs::{
-        Log, PROGRAMS_MAX,
-        calls::{Caller, Calls},
-        checks,
-    },
+use detcd_programs::{
+    Log,
+    calls::{Caller, Calls},
+    checks,
 };
+use detcd_sim_core::scenario::programs::PROGRAMS_MAX;
 use detcd_world::{
     addresses::{client_ip, node_ip},
     executor::Process,

@@ -3,11 +3,9 @@
 //! - `model` is what a correct etcd answers.
 //! - `describe` puts events and answers into words.
 //! - `checkers` check one guarantee each, against the history as it grows.
-//! - `programs` judges a user's programs by what they have done to the store.
 //!
 //! This crate must not depend on a crate of the node. The checkers then share no logic with the node, so a bug in the
 //! node cannot also affect the check that should find it.
 pub mod checkers;
 pub mod describe;
 pub mod model;
-pub mod programs;

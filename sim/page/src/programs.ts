@@ -1,4 +1,4 @@
-// What a user's programs did, as `sim/core/src/report/page/lanes.rs` writes it.
+// What a user's programs did, as `sim/engine/src/report/page/lanes.rs` writes it.
 import type { Outcome } from './outcome'
 
 /** From one event to another. What never ends has the number of events as its end. */

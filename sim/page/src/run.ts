@@ -1,4 +1,4 @@
-// The data of a run, as `sim/core/src/report/page` writes it. Events are named by their places in the timeline.
+// The data of a run, as `sim/engine/src/report/page` writes it. Events are named by their places in the timeline.
 import type { Outcome } from './outcome'
 import { readPrograms, type Program, type ProgramData } from './programs'
 

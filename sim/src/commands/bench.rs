@@ -1,14 +1,11 @@
 //! `bench`: a run for measuring the speed of the simulation.
 use std::time::Instant;
 
-use detcd_sim_core::{
-    engine::{
-        runner,
-        runner::{Plan, Recording},
-    },
+use detcd_engine::{
     report::Summary,
-    scenario::Scenario,
+    runner::{self, Plan, Recording},
 };
+use detcd_sim_core::scenario::Scenario;
 
 /// Measure the simulator's speed on a cluster without faults
 ///

@@ -8,13 +8,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use detcd_sim_core::{
-    engine::{
-        runner::{Fork, Plan},
-        search,
-    },
-    injected_bugs::BugChoice,
+use detcd_engine::{
     report::{Summary, program},
+    runner::{self, Fork, Plan},
+};
+use detcd_programs::search;
+use detcd_sim_core::{
+    injected_bugs::BugChoice,
     scenario::{Scenario, schedule::Schedule},
 };
 use detcd_world::seed::Seed;
@@ -105,7 +105,7 @@ impl RunOptions {
             return Err(usage_error("--inject-bug changes the members, and this scenario has none"));
         }
         let seed = self.seed.unwrap_or(scenario.seed());
-        let plan = Plan::searched(scenario, seed);
+        let plan = runner::plan_with_survey(scenario, seed);
         let bug = self.inject_bug.map_or(plan.bug, |choice| choice.0);
         Ok(Plan { interleaving: self.interleaving.unwrap_or(plan.interleaving), bug, ..plan })
     }

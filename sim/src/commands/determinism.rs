@@ -8,11 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use detcd_sim_core::{
-    engine::{runner, runner::Plan},
-    injected_bugs::BugChoice,
-    monitor::recorder::guest_calls::is_same_event,
-};
+use detcd_engine::runner::{self, Plan};
+use detcd_sim_core::{injected_bugs::BugChoice, monitor::recorder::guest_calls::is_same_event};
 
 use super::common::{ForkOptions, RunOptions, child, usage_error};
 

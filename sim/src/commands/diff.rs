@@ -9,7 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use detcd_sim_core::{engine::runner, injected_bugs::BugChoice, report::event_lines};
+use detcd_engine::{report::event_lines, runner};
+use detcd_sim_core::injected_bugs::BugChoice;
 
 use super::common::{RunOptions, usage_error};
 

@@ -2,13 +2,10 @@
 use std::{num::NonZeroUsize, time::Instant};
 
 use clap::builder::PossibleValuesParser;
+use detcd_selftest::spaces::{self, Explored, SPACES, Space};
 use detcd_sim_core::injected_bugs::InjectedBug;
 
 use super::common::{in_parallel, jobs_or_cores, progress_bar};
-use crate::{
-    spaces,
-    spaces::{Explored, SPACES, Space},
-};
 
 /// Check every state that three members can reach with a few timeouts, calls and crashes (model checking)
 ///

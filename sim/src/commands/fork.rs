@@ -7,14 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use detcd_engine::{
+    report::{RunResult, repro::injected_fault, symptom::symptoms},
+    runner::Plan,
+};
 use detcd_history::{Event, Nanos, Stamped, failure::Failure};
 use detcd_oracle::describe;
-use detcd_sim_core::{
-    engine::runner::{Plan, Run},
-    injected_bugs::BugChoice,
-    report::{RunResult, repro::injected_fault, symptom::symptoms},
-    scenario::schedule::Schedule,
-};
+use detcd_sim_core::{injected_bugs::BugChoice, run::Run, scenario::schedule::Schedule};
 use detcd_world::seed::Seed;
 
 use super::{

@@ -8,13 +8,13 @@ use std::{
 };
 
 use clap::builder::PossibleValuesParser;
-use detcd_sim_core::report::program;
+use detcd_engine::report::program;
+use detcd_selftest::fuzz::{READERS, Reader};
 
 use super::{
     common::{RUNS, progress_bar},
     fresh_seeds,
 };
-use crate::fuzz::{READERS, Reader};
 
 /// Fuzz the code that parses files and messages
 ///

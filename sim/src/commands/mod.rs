@@ -1,7 +1,7 @@
 //! The commands of `cargo sim`, one in each file. Each has its arguments and a `main` that returns the exit code.
 //! `common.rs` has what several commands use.
 //!
-//! This module may use `fuzz`, `power`, `real`, `replay`, `serve`, `spaces` and `sweeps`.
+//! This module may use `real`, `replay`, `serve` and `sweeps`.
 pub mod bench;
 pub mod check_history;
 pub mod churn;

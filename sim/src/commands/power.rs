@@ -8,6 +8,7 @@ use std::{
 };
 
 use clap::ValueEnum;
+use detcd_selftest::power::{self, Found, Row, SWARM, Shrunk};
 use detcd_sim_core::{
     injected_bugs::{BugChoice, InjectedBug},
     scenario::{self, Scenario, schedule::Schedule},
@@ -15,7 +16,6 @@ use detcd_sim_core::{
 use detcd_world::seed::Seed;
 
 use super::common::{RUNS, child, in_parallel, parse_time, try_one, usage_error};
-use crate::power::{self, Found, Row, SWARM, Shrunk};
 
 const POWER_TABLE: &str = "reports/runs/power.md";
 const SHRINK_TABLE: &str = "reports/runs/shrink.md";

@@ -7,9 +7,9 @@ use std::{
     time::Instant,
 };
 
-use detcd_sim_core::{
-    engine::runner::Plan,
+use detcd_engine::{
     report::{RunResult, Summary, program},
+    runner::Plan,
 };
 
 use super::{

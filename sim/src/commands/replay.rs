@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
+use detcd_engine::report::{self, RunResult, Summary, moment::Moment, program, symptom::symptoms};
 use detcd_history::Nanos;
 use detcd_oracle::describe::names::Names;
-use detcd_sim_core::report::{self, RunResult, Summary, moment::Moment, program, symptom::symptoms};
 
 use super::common::{RUNS, parse_moment, usage_error};
 use crate::{

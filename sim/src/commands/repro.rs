@@ -4,12 +4,11 @@
 //! So the file is also tried with other orders and other latencies.
 use std::{fs, num::NonZeroUsize, path::Path};
 
-use detcd_sim_core::{
-    engine::runner::Plan,
-    injected_bugs::BugChoice,
+use detcd_engine::{
     report::{Summary, program},
-    scenario::Found,
+    runner::Plan,
 };
+use detcd_sim_core::{injected_bugs::BugChoice, scenario::Found};
 
 use super::common::{in_parallel, jobs_or_cores, try_with, usage_error};
 

@@ -8,18 +8,14 @@ use std::{
     time::Instant,
 };
 
-use detcd_history::Stamped;
-use detcd_sim_core::{
-    engine::{
-        repetition,
-        runner::{self, Plan, Run},
-        search,
-    },
-    fields::spelling,
-    monitor::watchdog,
+use detcd_engine::{
+    repetition,
     report::{self, RunResult, Summary, export, program},
-    scenario::schedule::Schedule,
+    runner::{self, Plan},
 };
+use detcd_history::Stamped;
+use detcd_programs::search;
+use detcd_sim_core::{fields::spelling, monitor::watchdog, run::Run, scenario::schedule::Schedule};
 use detcd_world::seed::Seed;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 

@@ -5,7 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_sim_core::{engine::runner::Plan, report::program, scenario::schedule::Schedule};
+use detcd_engine::{report::program, runner::Plan};
+use detcd_sim_core::scenario::schedule::Schedule;
 use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
 

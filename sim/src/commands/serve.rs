@@ -6,13 +6,11 @@ use std::{
     time::Instant,
 };
 
-use detcd_sim_core::{
-    engine::runner::Plan,
-    injected_bugs::BugChoice,
-    monitor::target::NODES_MAX,
+use detcd_engine::{
     report::{Summary, program},
-    scenario::Scenario,
+    runner::Plan,
 };
+use detcd_sim_core::{injected_bugs::BugChoice, monitor::target::NODES_MAX, scenario::Scenario};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 

@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
+use detcd_engine::{
+    report::{moment::Moment, symptom::symptoms},
+    runner,
+};
 use detcd_history::{Nanos, Stamped};
 use detcd_oracle::describe::names::Names;
-use detcd_sim_core::{
-    engine::runner,
-    report::{moment::Moment, symptom::symptoms},
-};
 
 use super::{
     common::{ForkOptions, RunOptions, jobs_or_cores, parse_moment, parse_time, usage_error},

@@ -14,14 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_history::failure::Failed;
-use detcd_sim_core::{
-    engine::runner::{self, Plan},
-    injected_bugs::BugChoice,
+use detcd_engine::{
     report::{Summary, delta_debugging::minimise, program, repro::Repro},
-    scenario::Found,
-    workload::PlannedCall,
+    runner::{self, Plan},
 };
+use detcd_history::failure::Failed;
+use detcd_sim_core::{injected_bugs::BugChoice, scenario::Found, workload::PlannedCall};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use toml::{Table, Value};

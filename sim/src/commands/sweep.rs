@@ -9,12 +9,9 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use detcd_engine::report::{RunResult, Summary, program};
 use detcd_history::failure::{Failed, Failure};
-use detcd_sim_core::{
-    injected_bugs::BugChoice,
-    report::{RunResult, Summary, program},
-    scenario::built_in,
-};
+use detcd_sim_core::{injected_bugs::BugChoice, scenario::built_in};
 use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;

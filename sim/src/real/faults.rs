@@ -3,8 +3,8 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use detcd_history::{Event, NodeNumber, Text};
 use detcd_sim_core::{
-    engine::injector::{self, FaultStats, FaultStatsMap, RETRY},
     faults::{Effect, quorum::quorum_remains},
+    injector::{self, FaultStats, FaultStatsMap, RETRY},
     monitor::{
         recorder::Recorder,
         target::{Candidates, numbers},

@@ -2,11 +2,14 @@
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use detcd_history::{Event, ExitKind, NodeNumber};
+use detcd_programs::{Guest, Programs};
 use detcd_sim_core::{
-    faults::{Zeros, context::change_count},
+    faults::{
+        context::change_count,
+        programs::{Paused, ProgramMachine},
+    },
     monitor::{recorder::Recorder, target::numbers},
-    programs::{Guest, Pause, ProgramOptions, Programs},
-    scenario::Cluster,
+    scenario::{Cluster, programs::ProgramOptions},
 };
 use detcd_world::{
     addresses::node_ip,
@@ -26,7 +29,7 @@ pub struct Guests {
 
 struct Machine {
     guest: Guest,
-    pause: Option<Pause>,
+    pause: Option<Paused>,
     /// The fault that makes writes fail. While it lasts, a member that exits stays down.
     failure: Option<FaultId>,
     /// Whether the member is running according to the events recorded in the history.
@@ -62,7 +65,7 @@ impl Guests {
         if !std::mem::replace(&mut machine.is_started, true) {
             self.recorder.record(started(node));
             if let Some(fault) = machine.failure.take() {
-                machine.guest.disk().with_faults(|faults| faults.remove_fault(fault));
+                machine.guest.disk().faults().remove_fault(fault);
                 machine.guest.release();
             }
             machine.guest.start();
@@ -86,8 +89,7 @@ impl Members for Guests {
         if std::mem::take(&mut machine.is_started) {
             self.recorder.record(Event::Killed { node, power_loss: power_loss.is_some() });
             match power_loss {
-                Some(PowerLoss { is_torn: true, seed }) => machine.guest.power_off(&mut seed.rng()),
-                Some(_) => machine.guest.power_off(&mut Zeros),
+                Some(PowerLoss { is_torn, seed }) => machine.guest.power_off(is_torn.then_some(seed)),
                 None => machine.guest.kill(),
             };
         }
@@ -110,7 +112,7 @@ impl Members for Guests {
         failure.get_or_insert_with(|| {
             guest.hold();
             let lasting = FaultSpan::Until(Duration::MAX);
-            guest.disk().with_faults(|faults| faults.add_error(IoKind::Write, lasting, Paths::all(), libc::EIO))
+            guest.disk().faults().add_error(IoKind::Write, lasting, Paths::all(), libc::EIO)
         });
         Ok(())
     }

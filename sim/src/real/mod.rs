@@ -20,18 +20,19 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::{MemberId, Term},
 };
+use detcd_engine::{
+    repetition,
+    runner::{self, Plan, Shared},
+};
 use detcd_history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request};
 use detcd_node::runtime::host::Net;
 use detcd_oracle::checkers::{self, Checkers};
+use detcd_programs::PROGRAMS;
 use detcd_sim_core::{
-    engine::{
-        repetition,
-        runner::{self, Plan, Run, Shared},
-    },
     faults::Effect,
     monitor::{recorder::Recorder, target::numbers},
-    programs::{PROGRAMS, PROGRAMS_MAX},
-    scenario::{Recovers, Scenario, Timing, schedule::Schedule},
+    run::{Run, options::net_params},
+    scenario::{Recovers, Scenario, Timing, programs::PROGRAMS_MAX, schedule::Schedule},
     workload::{Channel, Client, Common, End, Mix, SharedKnown, WatchClient, Wire, WorkloadOptions},
 };
 use detcd_world::{
@@ -107,7 +108,7 @@ pub fn run_guests(plan: &Plan, binary: &Binary) -> Run {
 async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Binary) {
     let Plan { scenario, seed, .. } = plan;
     let recorder = begin(shared);
-    let params = runner::net_params(&scenario.network);
+    let params = net_params(&scenario.network);
     let net = SimNet::new(SimTime::current(), params, Seed(*seed).child("net", 0), Arc::new(recorder.clone()));
     let (programs, _cleanup) = runner::programs(plan, &net, runner::store_log(plan, &recorder));
     let clients = net.host(client_ip(PROGRAMS_MAX));

@@ -17,11 +17,11 @@ use detcd_core::flight::{Cause, Player};
 use detcd_history::{Nanos, Stamped};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_sim_core::{
-    engine::runner::{Ops, Run},
     monitor::{
         coverage::Coverage,
         watchdog::{Abort, AbortKind},
     },
+    run::{Ops, Run},
 };
 
 pub use self::member::{End, Member};

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use detcd_history::NodeNumber;
 use detcd_oracle::checkers::{Verdict, Violation};
 use detcd_sim_core::{
-    engine::injector::{Injected, Injector, PATIENCE, fault_stats},
     fields::Span,
+    injector::{Injected, Injector, PATIENCE, fault_stats},
     monitor::recorder::Recorder,
     scenario::{FaultEntry, Scenario, Timing, schedule::Schedule},
 };

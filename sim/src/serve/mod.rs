@@ -16,16 +16,19 @@ mod ports;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use detcd_engine::runner::{self, Plan, Shared};
 use detcd_history::{Event, ExitKind, NodeNumber, Phase};
 use detcd_node::runtime::host::{ConnectionKind, Net};
 use detcd_oracle::checkers::{self, Checkers};
+use detcd_selftest::trials;
 use detcd_sim_core::{
-    engine::{
-        injector::{Injector, InjectorOptions},
-        runner::{self, Plan, Run, Shared},
-    },
     faults,
+    injector::{Injector, InjectorOptions},
     monitor::{recorder::Recorder, store_observer},
+    run::{
+        Run,
+        options::{checker_config, cluster_options, link},
+    },
     scenario::{Expect, FaultEntry, Recovers, Scenario, schedule::Schedule},
     workload::{Common, End, Operator, SharedKnown, WorkloadOptions},
 };
@@ -141,13 +144,13 @@ fn with_faults(scenario: &Scenario, faults: Vec<FaultEntry>, lasted: Duration) -
 async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, served: Arc<Mutex<Served>>) {
     let Outside { client_urls, mut requests, serves } = outside;
     let (time, scenario, seed) = (SimTime::current(), plan.scenario.clone(), Seed(plan.seed));
-    let mut checkers = checkers::all(&runner::checker_config(&scenario));
+    let mut checkers = checkers::all(&checker_config(&scenario));
     checkers.retain(|(name, _)| CHECKERS.contains(name));
     let recorder = Recorder::new(time.clone(), Checkers::new(checkers), None);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
     let wrap = store_observer::wrap(store_observer::witnesses(&recorder, false, false), None, plan.wrap());
-    let options = runner::cluster_options(&scenario);
+    let options = cluster_options(&scenario);
     let options = ClusterOptions { advertised: client_urls, ..options };
     let cluster = Cluster::start(&options, seed, Arc::new(recorder.clone()), wrap);
     cluster.nodes.iter().for_each(|node| faults::record_drift(&recorder, &node.machine));
@@ -161,7 +164,8 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
         operator,
         clients: vec![client_ip(OUTSIDE_NUMBER)],
         guests: Vec::new(),
-        interceptor: Default::default(),
+        calls: None,
+        play_trial: trials::play,
         election: election(&scenario),
         end: NEVER_ENDS,
         expected_outcome: scenario.expect.outcome,
@@ -210,7 +214,7 @@ fn election(scenario: &Scenario) -> Duration {
 /// Adds a client machine to the simulated network, with the scenario's link settings for clients.
 fn host(cluster: &Cluster, scenario: &Scenario, number: u64) -> Arc<dyn Net> {
     let ip: IpAddr = client_ip(number);
-    runner::set_client_links(cluster, &[ip], runner::link(scenario.network.clients));
+    runner::set_client_links(cluster, &[ip], link(scenario.network.clients));
     cluster.net.host(ip)
 }
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use detcd_engine::report::program;
 use detcd_history::NodeNumber;
-use detcd_sim_core::report::program;
 use http::{Method, Request as HttpRequest, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};

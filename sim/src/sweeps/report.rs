@@ -1,8 +1,8 @@
 //! Reports of many runs: for the terminal, for the summary page of a CI, as JUnit XML, and as annotations of GitHub.
 use std::{fmt::Write, path::Path, time::Duration};
 
+use detcd_engine::report::{RunResult, Summary};
 use detcd_history::failure::Failure;
-use detcd_sim_core::report::{RunResult, Summary};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::totals::{Group, Totals};

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use detcd_sim_core::report::Summary;
+use detcd_engine::report::Summary;
 use serde::{Deserialize, Serialize};
 
 /// The name of the folder with the saved runs. It is in the same directory as the result files.

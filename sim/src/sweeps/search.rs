@@ -1,7 +1,8 @@
 //! Tracks how many of the faults of a search a sweep has tried.
 use std::{collections::BTreeSet, fmt};
 
-use detcd_sim_core::{engine::search::Choice, report::Summary};
+use detcd_engine::report::Summary;
+use detcd_programs::search::Choice;
 
 /// The progress of the search of one scenario.
 #[derive(Default)]

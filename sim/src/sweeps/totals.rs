@@ -1,11 +1,9 @@
 //! The sums over many runs, and the runs that do not hold, grouped by what failed.
 use std::collections::BTreeMap;
 
+use detcd_engine::report::{RunResult, Summary};
 use detcd_history::failure::{Failure, UNDECIDED};
-use detcd_sim_core::{
-    monitor::coverage::Coverage,
-    report::{RunResult, Summary},
-};
+use detcd_sim_core::monitor::coverage::Coverage;
 
 use super::search::Searched;
 

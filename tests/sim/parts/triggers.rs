@@ -1,13 +1,7 @@
 //! Triggers are read and printed: those at the events of nodes, at writes to a store, and at operations on files.
 use std::collections::BTreeSet;
 
-use detcd_sim_core::{
-    monitor::trigger::{Trigger, event_names},
-    programs::{
-        calls::WriteTrigger,
-        disk::{FileTrigger, matches_path},
-    },
-};
+use detcd_sim_core::monitor::trigger::{FileTrigger, Trigger, WriteTrigger, begins_with, event_names, matches_path};
 
 #[test]
 fn a_trigger_is_printed_as_it_was_read() {
@@ -79,4 +73,10 @@ fn a_pattern_matches_a_whole_path_or_everything_below_a_directory() {
     for pattern in ["data", "*.log", "data/*.l", "/data/"] {
         assert!(!matches_path("data/1.log", pattern), "{pattern}");
     }
+}
+
+#[test]
+fn a_star_stands_for_a_part_of_one_segment() {
+    assert!(begins_with("pods/a/web-0", "pods/*/web-") && begins_with("pods/a/größe", "pods/*/*e"));
+    assert!(!begins_with("pods/a/b/web-0", "pods/*/web-") && !begins_with("pod", "pods"));
 }

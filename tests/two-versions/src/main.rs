@@ -10,12 +10,9 @@ use std::{alloc::System, process::ExitCode};
 use detcd_history::ExitKind;
 use detcd_node::{Stop, config::Config, runtime::host::Host};
 use detcd_sim::cli;
-use detcd_sim_core::{
-    engine::earlier_release::{self, Witness},
-    monitor::memory,
-    report::program,
-};
+use detcd_sim_core::{run::earlier_release::{self, Witness}, monitor::memory};
 use released_node::error::{ExitReason, Failure};
+use detcd_engine::report::program;
 
 #[global_allocator]
 static ALLOCATOR: memory::Counted<System> = memory::Counted(System);

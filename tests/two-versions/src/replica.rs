@@ -1,6 +1,6 @@
 //! Tells the simulator what a replica of the earlier release writes.
 use detcd_core::state_machine::command::LoggedCommand;
-use detcd_sim_core::engine::earlier_release::Witness;
+use detcd_sim_core::run::earlier_release::Witness;
 use released_core::{
     event::NodeEvent,
     replica::{Input, Output, Replica, Status, Work},

@@ -1,11 +1,11 @@
 //! Checks whether the simulator finds a bug that `cargo xtask plant` has switched on.
 use std::{env, path::Path, time::Duration};
 
-use detcd_sim_core::{
-    engine::{runner, runner::Plan},
+use detcd_engine::{
     report::{RunResult, Summary},
-    scenario::Scenario,
+    runner::{self, Plan},
 };
+use detcd_sim_core::scenario::Scenario;
 
 /// `DETCD_RUNS` names the runs, such as `mixed/swarm#1 drill/recovery#2`. The test ends at the first violation.
 #[test]

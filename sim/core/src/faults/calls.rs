@@ -1,16 +1,19 @@
 //! Faults at a program's own calls: its watches, its writes and its leases. They hit the connections of the program,
-//! as [`crate::programs::calls`] describes. A compaction belongs here too, because it matters only to programs.
+//! as `detcd_programs::calls` describes. A compaction belongs here too, because it matters only to programs.
 use std::time::Duration;
 
 use tonic::async_trait;
 
 use super::{
-    Fault, FaultFields, Injection, Properties, Targets,
+    Fault, FaultFields, Properties, Targets,
     fields::{HOUR_MS, REQUIRED},
 };
 use crate::{
+    faults::{
+        context::Injection,
+        programs::{Action, Rule},
+    },
     fields::Span,
-    programs::calls::{Action, Rule},
 };
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
@@ -32,9 +35,9 @@ impl Injection<'_> {
     /// Applies an action to the program's calls until the fault ends. Returns how often it has held something back.
     async fn intercept(&self, key: &str, action: Action) -> u64 {
         let program = self.program.expect("the target is a program").to_owned();
-        let rule = self.context.interceptor.add(Rule { program, key: key.to_owned(), action });
+        let rule = self.context.calls().add(Rule { program, key: key.to_owned(), action });
         self.wait_for_end().await;
-        self.context.interceptor.remove(rule)
+        self.context.calls().remove(rule)
     }
 }
 

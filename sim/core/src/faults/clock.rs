@@ -4,10 +4,11 @@ use detcd_world::{clock::SimClock, host::Machine};
 use tonic::async_trait;
 
 use super::{
-    Effect, Fault, FaultFields, Injection, Properties,
+    Effect, Fault, FaultFields, Properties,
     fields::{HOUR_MS, REQUIRED},
+    programs::ProgramMachine,
 };
-use crate::{fields::Span, monitor::recorder::Recorder, programs::Guest};
+use crate::{faults::context::Injection, fields::Span, monitor::recorder::Recorder};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(ClockDrift { ppm: REQUIRED }), Box::new(ClockJump { ms: REQUIRED })]
@@ -96,7 +97,7 @@ impl Injection<'_> {
         let machines: Vec<_> = self.targets.iter().map(|target| &self.context.cluster.node(*target).machine).collect();
         let record = || machines.iter().for_each(|machine| record_drift(&self.context.recorder, machine));
         let clocks: Vec<_> =
-            machines.iter().map(|machine| &machine.clock).chain(self.guest.map(Guest::clock)).collect();
+            machines.iter().map(|machine| &machine.clock).chain(self.guest.map(ProgramMachine::clock)).collect();
         let before: Vec<_> = clocks.iter().map(|clock| reads(clock)).collect();
         clocks.iter().for_each(|clock| distort(clock));
         record();

@@ -3,6 +3,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::Path,
+    sync::Arc,
     time::Duration,
 };
 
@@ -10,9 +11,12 @@ use detcd_history::{NodeNumber, Text};
 use detcd_world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed};
 use parking_lot::Mutex;
 
+use super::{
+    programs::{ProgramCalls, ProgramMachine},
+    trials::PlayTrial,
+};
 use crate::{
     monitor::{recorder::Recorder, target::Order},
-    programs::{Guest, calls::Interceptor},
     workload::Operator,
 };
 
@@ -32,8 +36,10 @@ pub struct Context {
     /// Addresses of clients, for faults on their links.
     pub clients: Vec<IpAddr>,
     /// The machines of the scenario's programs.
-    pub guests: Vec<Guest>,
-    pub interceptor: Interceptor,
+    pub guests: Vec<Arc<dyn ProgramMachine>>,
+    /// The calls of the programs. `None` in a run that cannot have programs.
+    pub calls: Option<Arc<dyn ProgramCalls>>,
+    pub play_trial: PlayTrial,
     /// The cluster's election timeout. All waiting times are multiples of it.
     pub election: Duration,
     /// The time at which all faults end.
@@ -110,7 +116,7 @@ pub struct Injection<'a> {
     pub id: &'a str,
     /// The target nodes. Empty if the target is a guest.
     pub targets: &'a [NodeNumber],
-    pub guest: Option<&'a Guest>,
+    pub guest: Option<&'a dyn ProgramMachine>,
     /// For a fault that hits calls, the name of their program or machine.
     pub program: Option<&'a str>,
     /// The time at which the fault ends.
@@ -125,12 +131,17 @@ pub struct Injection<'a> {
 }
 
 impl Context {
+    /// The calls of the programs, for a fault that names a program.
+    pub(crate) fn calls(&self) -> &dyn ProgramCalls {
+        self.calls.as_deref().expect("a fault can name a program only in a run with programs")
+    }
+
     pub fn works(&self, number: NodeNumber) -> bool {
         self.cluster.is_running(number) && !self.cluster.is_paused(number)
     }
 
     /// Whether a fault has damaged or replaced this machine's disk, or may do so now.
-    pub(crate) fn may_have_other_data(&self, number: NodeNumber) -> bool {
+    pub fn may_have_other_data(&self, number: NodeNumber) -> bool {
         let state = self.state.lock();
         [&state.moving, &state.undetected, &state.unusable].iter().any(|machines| machines.contains(&number))
     }

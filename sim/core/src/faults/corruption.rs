@@ -6,12 +6,13 @@ use detcd_world::disk::{self, Paths};
 use tonic::async_trait;
 
 use super::{
-    Fault, FaultFields, Injection, Properties, Targets,
+    Fault, FaultFields, Properties, Targets,
     context::{Context, LOG},
     disk::{ALL_FILES, Directory, Files, visit_directory},
     reconfigure::Arrival,
 };
 use crate::{
+    faults::context::Injection,
     fields::Span,
     monitor::{recorder::cluster_view::Members, target::Order},
 };
@@ -82,7 +83,7 @@ impl Fault for BitRot {
         if let Some(guest) = injection.guest {
             guest.hold();
             guest.kill();
-            let flipped = guest.flip_bits(&rot.paths, rot.sectors, &mut injection.seed.child("bit_rot", 0).rng());
+            let flipped = guest.flip_bits(&rot.paths, rot.sectors, injection.seed.child("bit_rot", 0));
             injection.sleep_until((injection.context.time.now() + OFF).min(injection.end)).await;
             guest.release();
             return flipped;

@@ -3,11 +3,8 @@ use detcd_history::ExitKind;
 use detcd_world::disk::{FaultSpan, IoKind, Paths, SimDisk};
 use tonic::async_trait;
 
-use super::{Effect, Fault, FaultFields, Injection, Properties, context::LOG, effect::millis};
-use crate::{
-    fields::Span,
-    programs::{Guest, disk::matches_path},
-};
+use super::{Effect, Fault, FaultFields, Properties, context::LOG, effect::millis, programs::ProgramMachine};
+use crate::{faults::context::Injection, fields::Span, monitor::trigger::matches_path};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
@@ -131,13 +128,15 @@ impl Fault for SlowFsync {
 
     /// Stalls the targets' disks, or slows down their fsyncs. Returns how many operations were affected.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        if let Some(disk) = injection.guest.map(Guest::disk) {
+        if let Some(disk) = injection.guest.map(ProgramMachine::disk) {
             if self.stalled {
-                return disk.stall_until(injection.wait_for_end()).await.into();
+                let stall = disk.stall();
+                injection.wait_for_end().await;
+                return disk.end_stall(stall).into();
             }
-            let fault = disk.with_faults(|faults| faults.add_slow_sync(1, self.extra_ms.millis(), Paths::all()));
+            let fault = disk.faults().add_slow_sync(1, self.extra_ms.millis(), Paths::all());
             injection.wait_for_end().await;
-            return disk.with_faults(|faults| faults.remove_fault(fault));
+            return disk.faults().remove_fault(fault);
         }
         let disks: Vec<_> = injection.targets.iter().map(|target| injection.context.disk(*target)).collect();
         if self.stalled {
@@ -289,7 +288,7 @@ impl Fault for DiskFull {
     /// Fills the disk. If the fault applies to only some files, writes to them fail as if they had a disk quota of
     /// their own.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        if let Some(disk) = injection.guest.map(Guest::disk) {
+        if let Some(disk) = injection.guest.map(ProgramMachine::disk) {
             let fullness = disk.fill(&self.files.paths());
             injection.wait_for_end().await;
             return disk.free(fullness);
@@ -305,12 +304,12 @@ impl Fault for DiskFull {
 impl Injection<'_> {
     /// Makes operations of this kind fail with `EIO`, until the fault ends at the latest. Returns how many have failed.
     async fn fail_operations(&self, io: IoKind, span: FaultSpan, files: &Files) -> u64 {
-        let Some(disk) = self.guest.map(Guest::disk) else {
+        let Some(disk) = self.guest.map(ProgramMachine::disk) else {
             return self.fail_until_end(files.directory, |disk| disk.fail_io(io, span, files.paths())).await;
         };
-        let fault = disk.with_faults(|faults| faults.add_error(io, span, files.paths(), libc::EIO));
+        let fault = disk.faults().add_error(io, span, files.paths(), libc::EIO);
         self.wait_for_end().await;
-        disk.with_faults(|faults| faults.remove_fault(fault))
+        disk.faults().remove_fault(fault)
     }
 
     /// Makes the targets' disks fail until the fault ends, and then restarts the processes that have exited. `arm`

@@ -7,14 +7,14 @@ use futures::future::join_all;
 use tonic::async_trait;
 
 use super::{
-    Effect, Fault, FaultFields, Injection, Properties, Targets,
+    Effect, Fault, FaultFields, Properties, Targets,
     context::Context,
     effect::millis,
     fields::{HOUR_MS, REQUIRED},
     quorum::majority,
     reconfigure::{Arrival, REMOVED},
 };
-use crate::fields::Span;
+use crate::{faults::context::Injection, fields::Span};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![

@@ -3,7 +3,8 @@
 use detcd_history::Damage;
 use tonic::async_trait;
 
-use super::{Fault, Injection, Properties, corruption::DESTRUCTIVE};
+use super::{Fault, Properties, corruption::DESTRUCTIVE};
+use crate::faults::context::Injection;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(Reprovision), Box::new(ForeignDirectory)]

@@ -5,18 +5,19 @@
 //! of that file. The scenario reader, the JSON Schema, the schedule and the reports then pick it up automatically.
 //!
 //! - `process.rs`, `threads.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`,
-//!   `repair.rs`, `trials/` and `calls.rs` are the families,
+//!   `repair.rs`, `trials.rs` and `calls.rs` are the families,
 //! - `fields.rs` reads, randomizes and lists the fields of a fault from one description,
 //! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
+//! - `programs.rs` is what a fault can do to a user's programs,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
 //! - `health.rs` tells the checkers which nodes and links are free of faults,
 //! - `partition.rs` says which links a partition cuts,
 //! - `reconfigure.rs` adds, removes and replaces members.
 //!
-//! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
+//! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::injector`] injects it then.
 //!
-//! This module may use `fields`, `monitor`, `programs` and `workload`.
+//! This module may use `fields`, `monitor` and `workload`.
 mod calls;
 mod clock;
 pub mod context;
@@ -30,11 +31,12 @@ mod mistakes;
 mod network;
 pub(crate) mod partition;
 mod process;
+pub mod programs;
 pub mod quorum;
 mod reconfigure;
 mod repair;
 mod threads;
-mod trials;
+pub mod trials;
 
 use std::fmt::Debug;
 

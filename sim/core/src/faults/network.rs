@@ -5,13 +5,14 @@ use detcd_world::{addresses::node_ip, net::LinkStats};
 use tonic::async_trait;
 
 use super::{
-    Effect, Fault, FaultFields, Injection, Properties,
+    Effect, Fault, FaultFields, Properties,
     context::{Context, change_count},
     effect::millis,
     fields::{HOUR_MS, REQUIRED},
     partition::{Cut, Links, Shape},
+    programs::ProgramMachine,
 };
-use crate::{fields::Span, programs::Guest};
+use crate::{faults::context::Injection, fields::Span};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
@@ -369,7 +370,8 @@ impl Injection<'_> {
 
     /// Pairs each target with each machine at the other end of its links.
     fn pairs(&self, links: Links) -> Vec<(IpAddr, IpAddr)> {
-        let targets = self.targets.iter().map(|target| node_ip(target.0)).chain(self.guest.map(Guest::address));
+        let targets =
+            self.targets.iter().map(|target| node_ip(target.0)).chain(self.guest.map(ProgramMachine::address));
         targets.flat_map(|own| self.others_than(own, links).into_iter().map(move |other| (own, other))).collect()
     }
 

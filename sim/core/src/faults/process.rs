@@ -6,8 +6,11 @@ use detcd_world::seed::TryRng;
 use regex_lite::Regex;
 use tonic::async_trait;
 
-use super::{Effect, Fault, FaultFields, Injection, Properties};
-use crate::programs::{Guest, GuestProcess};
+use super::{
+    Effect, Fault, FaultFields, Properties,
+    programs::{ProgramMachine, ProgramProcess},
+};
+use crate::faults::context::Injection;
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
@@ -58,11 +61,8 @@ impl Fault for PowerLoss {
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(guest) = injection.guest {
-            let power_off = |guest: &Guest| match self.torn {
-                true => guest.power_off(&mut injection.seed.child(guest.name(), 0).rng()),
-                false => guest.power_off(&mut Zeros),
-            };
-            return injection.stop_guest_until_end(guest, power_off).await;
+            let torn = self.torn.then(|| injection.seed.child(guest.name(), 0));
+            return injection.stop_guest_until_end(guest, |guest| guest.power_off(torn)).await;
         }
         let cluster = &injection.context.cluster;
         let power_off = |target: NodeNumber| match self.torn {
@@ -130,14 +130,14 @@ impl Fault for Kill {
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(pattern) = &self.process {
             let Some(process) = injection.choose_process(pattern) else { return 0 };
-            if !process.is_first {
+            if !process.is_first() {
                 process.kill();
                 injection.wait_for_end().await;
                 return 1;
             }
         }
         if let Some(guest) = injection.guest {
-            return injection.stop_guest_until_end(guest, Guest::kill).await;
+            return injection.stop_guest_until_end(guest, ProgramMachine::kill).await;
         }
         injection.stop_until_end(|target| injection.context.cluster.kill(target, injection.seed)).await
     }
@@ -184,7 +184,7 @@ impl Fault for Stop {
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(pattern) = &self.process {
             let Some(process) = injection.choose_process(pattern) else { return 0 };
-            if !process.is_first {
+            if !process.is_first() {
                 process.ask_to_stop();
                 injection.wait_for_end().await;
                 return u64::from(!process.kill());
@@ -273,7 +273,7 @@ impl Fault for Pause {
 
 impl Injection<'_> {
     /// Picks one of the target's processes whose command line matches.
-    fn choose_process(&self, pattern: &Regex) -> Option<GuestProcess> {
+    fn choose_process(&self, pattern: &Regex) -> Option<Box<dyn ProgramProcess>> {
         let guest = self.guest?;
         let mut matching = guest.processes(pattern);
         if matching.is_empty() {
@@ -302,7 +302,11 @@ impl Injection<'_> {
         stopped as u64
     }
 
-    async fn stop_guest_until_end(&self, guest: &Guest, stop: impl FnOnce(&Guest) -> bool) -> u64 {
+    async fn stop_guest_until_end(
+        &self,
+        guest: &dyn ProgramMachine,
+        stop: impl FnOnce(&dyn ProgramMachine) -> bool,
+    ) -> u64 {
         guest.hold();
         let was_running = stop(guest);
         self.wait_for_end().await;

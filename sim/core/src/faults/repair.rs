@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tonic::async_trait;
 
-use super::{Fault, FaultFields, Injection, Properties, Targets};
+use super::{Fault, FaultFields, Properties, Targets};
+use crate::faults::context::Injection;
 
 /// The longest that this fault waits for a repair after all faults have ended. A slower repair is left to the checkers.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);

@@ -1,8 +1,8 @@
 //! Faults of a member's background threads.
 use tonic::async_trait;
 
-use super::{Fault, FaultFields, Injection, fields::REQUIRED};
-use crate::fields::Span;
+use super::{Fault, FaultFields, fields::REQUIRED};
+use crate::{faults::context::Injection, fields::Span};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(SlowThreads { extra_ms: REQUIRED })]

@@ -23,7 +23,7 @@ use detcd_history::NodeNumber;
 use detcd_node::driver::Step;
 use detcd_world::{cluster::Cluster, disk::Paths, executor, seed::Seed};
 
-pub(crate) use self::inputs::with_other_value;
+pub use self::inputs::with_other_value;
 pub use self::replica::Broken;
 
 /// The term of a new cluster's first leader.

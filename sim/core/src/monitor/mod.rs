@@ -8,7 +8,7 @@ mod held_requests;
 pub mod memory;
 mod queues;
 pub mod recorder;
-pub(crate) mod replay_check;
+pub mod replay_check;
 pub(crate) mod store_digest;
 pub mod store_observer;
 pub(crate) mod tables;

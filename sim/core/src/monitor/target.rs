@@ -1,4 +1,4 @@
-//! Targets: which nodes a fault is injected into.
+//! Targets: which nodes, or which machines of a program, a fault is injected into.
 //!
 //! A scenario names a role, such as `leader`. The role is resolved to nodes when the fault is injected.
 use std::fmt;
@@ -122,3 +122,34 @@ impl Order {
 }
 
 const _: () = assert!(Order::COUNT == 7 * 6 * 5 * 4 * 3 * 2 && NODES_MAX == 7);
+
+/// The part that a fault chooses among a program's machines, as in `on = "db/leader"`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Any,
+    All,
+    Leader,
+    Follower,
+}
+
+const ROLES: [(&str, Role); 3] = [("all", Role::All), ("leader", Role::Leader), ("follower", Role::Follower)];
+
+impl Role {
+    /// Splits a fault's target into the name of a program or machine, and a role.
+    pub fn split(target: &str) -> (&str, Role) {
+        let with_role = |(word, role): (&str, Role)| Some((target.strip_suffix(word)?.strip_suffix('/')?, role));
+        ROLES.into_iter().find_map(with_role).unwrap_or((target, Role::Any))
+    }
+
+    /// Makes a fault's target from the name of a program or machine. This is the inverse of [`Role::split`].
+    pub fn join(self, name: &str) -> String {
+        let word = ROLES.into_iter().find(|(_, role)| *role == self);
+        word.map_or(name.to_owned(), |(word, _)| format!("{name}/{word}"))
+    }
+
+    /// Returns the targets with a role that this program has. `has_leader` says whether its leader can be told.
+    pub fn targets(program: &str, has_leader: bool) -> impl Iterator<Item = String> {
+        let roles = ROLES.into_iter().filter(move |(_, role)| *role == Role::All || has_leader);
+        roles.map(move |(_, role)| role.join(program))
+    }
+}

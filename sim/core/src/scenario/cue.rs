@@ -4,10 +4,9 @@ use std::fmt;
 use crate::{
     fields::Fields,
     monitor::{
-        target::{TARGETS, Target},
-        trigger::Trigger,
+        target::{Role, TARGETS, Target},
+        trigger::{FileTrigger, Trigger, WriteTrigger},
     },
-    programs::{Role, calls::WriteTrigger, disk::FileTrigger},
 };
 
 const WHEN_DOC: &str = "The fault is injected at the moment of an event on a member, of a program's write to etcd, or of \

@@ -5,8 +5,7 @@ use super::{Cluster, Cue, DAY_MS, World};
 use crate::{
     faults::{self, Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
     fields::{Fields, Span},
-    monitor::target::{NODES_MAX, Order, TARGETS, Target, numbers},
-    programs::Role,
+    monitor::target::{NODES_MAX, Order, Role, TARGETS, Target, numbers},
 };
 
 #[derive(Debug, Clone)]

@@ -8,7 +8,7 @@
 //! `cluster` reads the settings of the members, `built_in.rs` has the built-in scenarios, and `network.rs` reads the
 //! network settings. `swarm` generates a random scenario from a seed.
 //!
-//! This module may use `faults`, `fields`, `injected_bugs`, `monitor`, `programs` and `workload`.
+//! This module may use `faults`, `fields`, `injected_bugs`, `monitor` and `workload`.
 pub mod built_in;
 mod cluster;
 mod cue;
@@ -17,7 +17,7 @@ mod fault_entry;
 mod file;
 mod lacking;
 mod network;
-mod programs;
+pub mod programs;
 pub mod schedule;
 pub mod swarm;
 mod world;
@@ -30,15 +30,17 @@ use detcd_history::failure::Failure;
 use detcd_world::cluster::Upkeep;
 use toml::de::DeTable;
 
-use self::file::{read_text, too_large};
 pub use self::{
     cue::Cue,
     expect::{Bounds, Expect},
     fault_entry::{FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
-    programs::{ProgramList, Search, SearchedKind},
     world::World,
+};
+use self::{
+    file::{read_text, too_large},
+    programs::ProgramList,
 };
 use crate::{
     fields::{Fields, Mistake, Source},
@@ -79,7 +81,7 @@ pub struct Scenario {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub seed: u64,
-    /// See [`Plan::interleaving`](crate::engine::runner::Plan::interleaving).
+    /// The seed for the order of tasks that are ready at the same time.
     pub interleaving: u64,
     /// The bug that was injected into the run.
     pub bug: Option<InjectedBug>,
@@ -245,11 +247,11 @@ const CLIENTS_BESIDE_PROGRAMS_MAX: u64 = 32;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
 /// A correct cluster recovers within this many election timeouts.
-pub(crate) const RECOVERY_ELECTIONS_MIN: u64 = 5;
+pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
 /// The least time that a cluster has to recover.
-pub(crate) const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
+pub const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
 /// The default election timeout.
-pub(crate) const ELECTION_MS: u64 = 1_000;
+pub const ELECTION_MS: u64 = 1_000;
 
 impl Scenario {
     pub fn load(path: &Path) -> Result<Scenario, ScenarioError> {
@@ -292,8 +294,7 @@ impl Scenario {
         self.found.as_ref().map_or(1, |found| found.seed)
     }
 
-    /// The interleaving with which the file's failure was found. See
-    /// [`Plan::interleaving`](crate::engine::runner::Plan).
+    /// The interleaving with which the file's failure was found, or 0.
     pub fn interleaving(&self) -> u64 {
         self.found.as_ref().map_or(0, |found| found.interleaving)
     }

@@ -247,7 +247,7 @@ impl PlannedFault {
 
     /// Formats the fault as an entry of a scenario's `faults`. With the same seed, that entry reproduces the fault,
     /// including all its random choices.
-    pub(crate) fn to_toml(&self) -> String {
+    pub fn to_toml(&self) -> String {
         // A TOML literal string has no escapes, so it cannot be used for a text with a single quote or a control
         // character.
         let quoted = |text: String| match text.contains(|char: char| char == '\'' || char.is_control()) {

@@ -103,21 +103,21 @@ fn compare(compare: &Compare) -> pb::Compare {
     }
 }
 
-pub(crate) fn put_answer(response: pb::PutResponse) -> Body {
+pub fn put_answer(response: pb::PutResponse) -> Body {
     Body::Put { previous: response.prev_kv.map(key_value) }
 }
 
-pub(crate) fn range_answer(response: pb::RangeResponse) -> Body {
+pub fn range_answer(response: pb::RangeResponse) -> Body {
     let kvs = response.kvs.into_iter().map(key_value).collect();
     Body::Range { kvs, count: response.count, more: response.more }
 }
 
-pub(crate) fn delete_answer(response: pb::DeleteRangeResponse) -> Body {
+pub fn delete_answer(response: pb::DeleteRangeResponse) -> Body {
     let previous = response.prev_kvs.into_iter().map(key_value).collect();
     Body::Delete { deleted: response.deleted, previous }
 }
 
-pub(crate) fn txn_answer(response: pb::TxnResponse) -> Result<Body, Status> {
+pub fn txn_answer(response: pb::TxnResponse) -> Result<Body, Status> {
     let answer = |operation: pb::ResponseOp| {
         let (header, body) = match operation.response {
             Some(Response::ResponsePut(response)) => (response.header, put_answer(response)),
@@ -132,7 +132,7 @@ pub(crate) fn txn_answer(response: pb::TxnResponse) -> Result<Body, Status> {
     Ok(Body::Txn { succeeded: response.succeeded, responses })
 }
 
-pub(crate) fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
+pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: text(&kv.key),
         value: text(&kv.value),

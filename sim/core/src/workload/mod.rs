@@ -65,7 +65,7 @@ impl End {
         self.0.lock().at = Some(end);
     }
 
-    pub(crate) fn set_late(&self, from: Duration) {
+    pub fn set_late(&self, from: Duration) {
         self.0.lock().late_from = Some(from);
     }
 
@@ -74,7 +74,7 @@ impl End {
     }
 
     /// Sends each client back to its initial node, because faults may have driven all clients to the same node.
-    pub(crate) fn spread_clients(&self) {
+    pub fn spread_clients(&self) {
         self.0.lock().spreads = true;
     }
 

@@ -1,7 +1,7 @@
 //! Delta debugging removes all that a failure does not need.
 use std::time::{Duration, Instant};
 
-use detcd_sim_core::report::delta_debugging::minimise;
+use detcd_engine::report::delta_debugging::minimise;
 
 #[test]
 fn only_what_is_needed_is_left() {

@@ -1,6 +1,6 @@
 //! A history is written in the formats of other tools.
+use detcd_engine::report::export::{jepsen, json_lines, perfetto};
 use detcd_history::{Answer, Body, Event, Nanos, NodeNumber, OpId, Outcome, Put, Request, Stamped, Txn};
-use detcd_sim_core::report::export::{jepsen, json_lines, perfetto};
 use serde_json::Value;
 
 fn history() -> Vec<Stamped> {

@@ -3,8 +3,8 @@ use detcd_core::{
     event::{MessageKind, NodeEvent, Role},
     types::{Index, MemberId, PersistId, Term},
 };
+use detcd_engine::report::moment::Moment;
 use detcd_history::{Event, Nanos, NodeNumber, Stamped};
-use detcd_sim_core::report::moment::Moment;
 
 #[test]
 fn a_moment_has_what_is_written_and_what_is_on_its_way() {

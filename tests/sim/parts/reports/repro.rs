@@ -1,11 +1,11 @@
 //! A repro file reads back as the run that it was made from.
+use detcd_engine::report::repro::Repro;
 use detcd_history::{
     Answer, Body, Compare, Delete, Field, Grant, Keys, NO_END, Outcome, Put, Range, Relation, Request, Txn,
     failure::Failure,
 };
 use detcd_sim_core::{
     injected_bugs::InjectedBug,
-    report::repro::Repro,
     scenario::{Found, Scenario, schedule::Schedule},
     workload::{Known, PlannedCall, draw_request},
 };

@@ -1,13 +1,14 @@
 //! The summary of a run says why the run proves nothing.
 use std::time::Duration;
 
-use detcd_sim_core::{
-    engine::{
-        injector::FaultStats,
-        runner::{Ops, Plan, Run},
-    },
-    monitor::coverage::Coverage,
+use detcd_engine::{
     report::{RunResult, Summary},
+    runner::Plan,
+};
+use detcd_sim_core::{
+    injector::FaultStats,
+    monitor::coverage::Coverage,
+    run::{Ops, Run},
     scenario::Scenario,
 };
 

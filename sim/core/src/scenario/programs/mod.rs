@@ -1,20 +1,36 @@
-//! The programs of a scenario, and the further rules for a scenario that has programs.
+//! The programs of a scenario, and the further rules for a scenario that has programs. This module only reads
+//! them, and `detcd-programs` runs them.
+mod checks;
+mod kubernetes;
+mod options;
 mod search;
 
-use std::path::{Path, PathBuf};
-
-use detcd_kubernetes::KUBECONFIG;
-use detcd_oracle::programs::{KeyCheck, Machines};
-
-pub use self::search::{Compare, Search, SearchedKind};
-use crate::{
-    fields::Fields,
-    monitor::target::TARGETS,
-    programs::{KubernetesOptions, MANAGER, PROGRAMS_MAX, Pattern, ProgramOptions, Role},
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
 };
 
+pub use detcd_guest::User;
+use detcd_kubernetes::KUBECONFIG;
+
+pub use self::{
+    checks::{KeyCheck, Meaning, Pattern},
+    kubernetes::{API_SERVER, KubernetesOptions, MANAGER, Step},
+    options::{OnExit, ProgramOptions, is_host_name},
+    search::{Compare, Search, SearchedKind},
+};
+use crate::{
+    fields::Fields,
+    monitor::target::{Role, TARGETS},
+};
+
+/// The maximum number of machines for the programs of a run. The client numbers of these machines are below this value.
+pub const PROGRAMS_MAX: u64 = 200;
 /// The names that programs may not have, because reports use them for other things.
 const SUBJECTS: [&str; 6] = ["run", "fault", "network", "check", "test", "localhost"];
+
+/// Maps the name of each machine whose program is under test to the name of that program.
+pub type Machines = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default)]
 pub struct ProgramList {
@@ -123,7 +139,9 @@ impl ProgramList {
 
     /// The names that a fault's `on` can have: those of the programs and of their machines, and those with a role.
     pub fn targets(&self) -> Vec<String> {
-        let with_roles = self.with_control_plane().flat_map(|program| Role::targets(&program).collect::<Vec<_>>());
+        let with_roles = self
+            .with_control_plane()
+            .flat_map(|program| Role::targets(&program.name, program.leader.is_some()).collect::<Vec<_>>());
         self.names().into_iter().chain(with_roles).collect()
     }
 

@@ -1,0 +1,67 @@
+//! Compares a run with the runs without faults, and words the result.
+use std::sync::Arc;
+
+use detcd_history::{Event, Stamped};
+use detcd_oracle::checkers::Verdict;
+use detcd_sim_core::scenario::programs::Machines;
+
+use crate::{
+    log::Log,
+    oracle::{Difference, Outcome, Reference},
+};
+
+const COMPARISON: &str = "comparison";
+pub const INPUT_LOST: &str = "one of the scenario's `calls` has failed, so the programs have had another input";
+/// The most differences that a failure lists after the first.
+const FURTHER_SHOWN: usize = 4;
+
+#[derive(Clone)]
+pub struct Comparison {
+    /// The runs without faults, or the reason why they cannot be compared with.
+    pub reference: Result<Arc<Reference>, String>,
+    /// See [`Reference::compare`].
+    pub ignored: Vec<String>,
+    pub machines: Machines,
+    /// Whether simulated clients make planned calls, on which the programs' work may depend.
+    pub has_planned_calls: bool,
+}
+
+impl Comparison {
+    fn outcome(&self, log: &Log) -> Outcome {
+        log.recorder().with(|record| Outcome::of(&record.history, &self.machines))
+    }
+
+    /// Called when the run is over. Fails the run if it differs, and returns the report row.
+    pub fn finish(&self, log: &Log) -> (&'static str, Verdict) {
+        let reference = match &self.reference {
+            Ok(reference) => reference,
+            Err(why) => return (COMPARISON, Verdict::Undecided { why: why.clone() }),
+        };
+        let has_failed =
+            |it: &Stamped| matches!(&it.event, Event::Return { outcome, .. } if outcome.trouble().is_some());
+        if self.has_planned_calls && log.recorder().with(|record| record.history.iter().any(has_failed)) {
+            return (COMPARISON, Verdict::Undecided { why: INPUT_LOST.into() });
+        }
+        let (checked, differences) = reference.compare(&self.outcome(log), &self.ignored);
+        if let [Difference { key, program, text, .. }, further @ ..] = &differences[..] {
+            let mut why = text.clone();
+            why.extend(further.iter().take(FURTHER_SHOWN).map(|difference| format!("\n  also: {}", difference.text)));
+            why.extend(
+                (further.len() > FURTHER_SHOWN).then(|| format!("\n  and {} more", further.len() - FURTHER_SHOWN)),
+            );
+            why += "\n  If a correct program can do this, add the key to compare.ignore. If it only needs more time, \
+                    raise recovery_phase_ms.";
+            log.fail_about(key.as_deref().map(Into::into), program.as_deref().unwrap_or("check"), why);
+        }
+        (COMPARISON, Verdict::Holds { checked, undecided: 0 })
+    }
+
+    /// Returns a line that says where a failed run first differs from the runs without faults. It repeats nothing that
+    /// the text of the `failure` says.
+    pub fn first_difference(&self, log: &Log, failure: &str) -> Option<String> {
+        let reference = self.reference.as_ref().ok()?;
+        let Difference { at, text, .. } = reference.first_difference(&self.outcome(log), &self.ignored)?;
+        let what = if failure.starts_with(&text) { String::new() } else { format!(": {text}") };
+        Some(format!("\n  The run first differs from the runs without faults at {at}{what}"))
+    }
+}

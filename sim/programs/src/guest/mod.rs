@@ -1,0 +1,439 @@
+//! A machine that runs a guest. It restarts the program as needed after faults, and after the program exits by itself.
+//! "The process" here means the program's first process. When that process ends, all of the program's other processes
+//! end too.
+//!
+//! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+mod files;
+mod processes;
+
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    net::{IpAddr, Ipv4Addr},
+    pin::pin,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
+use detcd_history::{Ending, ProgramEvent, Text};
+use detcd_kubernetes::Balancer;
+use detcd_sim_core::{
+    faults::{
+        Zeros,
+        programs::{Paused, ProgramDisk, ProgramMachine, ProgramProcess},
+    },
+    monitor::watchdog::{self, AbortKind},
+    scenario::programs::{OnExit, ProgramOptions},
+};
+use detcd_world::{
+    clock::SimClock,
+    disk::Paths,
+    executor::{self, Process, SimTime},
+    net::SimNet,
+    seed::Seed,
+};
+use parking_lot::Mutex;
+use regex_lite::Regex;
+
+use super::{
+    calls::Calls,
+    checks::output::{Line, Reader, is_operation, is_panic},
+    disk::GuestDisk,
+    host::{Host, Hosts},
+    leaders::Leaders,
+    log::Log,
+    store::StoreLog,
+};
+
+/// The time that a program gets to print the rest of a panic after its first line.
+const PANIC_TIME: Duration = Duration::from_millis(10);
+/// The number of output lines that are shown to explain a panic or an exit.
+const LINES_SHOWN: usize = 12;
+
+/// A handle to a guest's machine. Clones refer to the same machine.
+#[derive(Clone)]
+pub struct Guest(Arc<Shared>);
+
+pub struct Setup {
+    pub name: Text,
+    /// The guest's number in its run, counted from 0.
+    pub number: u64,
+    pub address: Ipv4Addr,
+    pub options: ProgramOptions,
+    pub hosts: Hosts,
+    pub clock: SimClock,
+    pub seed: Seed,
+    pub net: SimNet,
+    pub log: Log,
+    pub reader: Arc<Reader>,
+    pub calls: Calls,
+    pub store: StoreLog,
+    pub balancer: Balancer,
+    pub disk: GuestDisk,
+    pub leaders: Leaders,
+}
+
+/// The command and the disk with which a guest starts, or the reason why it cannot start.
+type Launch = Result<(Command, Disk), String>;
+
+struct Shared {
+    setup: Setup,
+    /// Owns the tasks that outlive a process.
+    machine: Process,
+    is_server: Arc<AtomicBool>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The command and the disk for starting the guest. Cleared when the run is over, so that the disk's memory is
+    /// freed even if a handle to the guest remains.
+    launch: Option<Launch>,
+    running: Option<Running>,
+    /// The number of processes that have been started.
+    starts: u64,
+    /// The number of faults and timers that keep the guest from starting.
+    holds: u32,
+    is_done: bool,
+    checked_exits: u64,
+}
+
+struct Running {
+    process: Process,
+    control: Control,
+    pauses: u32,
+    /// For each process id, the number of faults that pause that process individually.
+    process_pauses: BTreeMap<i32, u32>,
+    /// Whether the process was sent SIGTERM. It may then die from that signal, or exit with any code.
+    is_stopping: bool,
+    /// The last lines that the process printed, or the first lines of its panic.
+    lines: Vec<String>,
+    has_panicked: bool,
+}
+
+impl Guest {
+    /// Creates a machine that is switched on, but whose process does not run yet.
+    pub(super) fn new(setup: Setup, launch: Launch) -> Guest {
+        setup.net.kill(setup.address.into());
+        let state = Mutex::new(State { launch: Some(launch), ..State::default() });
+        Guest(Arc::new(Shared { setup, machine: Process::empty(), is_server: Arc::default(), state }))
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.0.setup.number
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.0.state.lock().running.is_some()
+    }
+
+    /// Returns the number of the process that runs, counted from 1.
+    pub(super) fn start_count(&self) -> Option<u64> {
+        let state = self.0.state.lock();
+        state.running.as_ref().map(|_| state.starts)
+    }
+
+    /// Whether the program has ended by itself, and stays down.
+    pub(super) fn is_done(&self) -> bool {
+        self.0.state.lock().is_done
+    }
+
+    /// Returns how many of the guest's exits count as evidence that the program works. An exit with an error that the
+    /// scenario tolerates does not count, because the program might do nothing but fail.
+    pub(super) fn checked_exits(&self) -> u64 {
+        if self.0.setup.options.is_infrastructure { 0 } else { self.0.state.lock().checked_exits }
+    }
+
+    pub(super) fn start_at(&self, at: Duration) {
+        self.hold();
+        let guest = self.clone();
+        drop(self.0.machine.spawn(async move {
+            SimTime::current().sleep_until(at).await;
+            guest.release();
+        }));
+    }
+
+    /// Starts a process, even if the program was done.
+    pub fn start(&self) {
+        self.0.state.lock().is_done = false;
+        self.start_unless_done();
+    }
+
+    fn start_unless_done(&self) {
+        let Setup { name, log, .. } = &self.0.setup;
+        let mut state = self.0.state.lock();
+        if state.running.is_some() || state.holds > 0 || state.is_done {
+            return;
+        }
+        let (command, disk) = match &state.launch {
+            None => return,
+            Some(Ok(launch)) => launch.clone(),
+            Some(Err(why)) => return log.give_up(format!("{name} does not start: {why}")),
+        };
+        state.starts += 1;
+        self.0.setup.disk.process_started();
+        let control = Control::default();
+        let process = Process::start(self.clone().run(command, disk, control.clone(), state.starts));
+        state.running = Some(Running {
+            process,
+            control,
+            pauses: 0,
+            process_pauses: BTreeMap::new(),
+            is_stopping: false,
+            lines: Vec::new(),
+            has_panicked: false,
+        });
+        log.record(name, ProgramEvent::Started);
+    }
+
+    async fn run(self, command: Command, disk: Disk, control: Control, start: u64) {
+        let Setup { name, number, address, hosts, clock, seed, net, log, calls, balancer, options, .. } = &self.0.setup;
+        let guest = self.clone();
+        let host = Host {
+            name: name.clone(),
+            number: *number,
+            address: *address,
+            clock: clock.clone(),
+            net: net.sockets((*address).into()),
+            disk: self.0.setup.disk.clone(),
+            is_server: self.0.is_server.clone(),
+            hosts: hosts.clone(),
+            calls: calls.clone(),
+            balancer: balancer.clone(),
+            start,
+            options: options.clone(),
+            recorder: log.recorder().clone(),
+            print: Box::new(move |output, thread, line| guest.printed(output, Some(thread), line)),
+        };
+        host.net.accept_datagrams();
+        let ending = {
+            watchdog::add_guest(name, control.clone());
+            let mut running =
+                pin!(detcd_guest::run(&command, disk, Rc::new(host), control, seed.child("start", start).0));
+            poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
+        };
+        self.ended(ending);
+    }
+
+    /// Handles a line of the guest. See [`Line::thread`].
+    fn printed(&self, output: Output, thread: Option<u64>, line: &str) {
+        let Setup { name, options, log, reader, .. } = &self.0.setup;
+        let is_infrastructure = options.is_infrastructure;
+        let read = Line { program: &options.name, machine: name, is_infrastructure, output, thread, text: line };
+        if output == Output::Assertions {
+            return reader.read(read);
+        }
+        tracing::info!(target: "programs", "{name} {line}");
+        // The reader records a line of a history as an operation.
+        if !is_operation(line) {
+            log.record(name, ProgramEvent::Printed { line: line.into() });
+        }
+        reader.read(read);
+        let mut state = self.0.state.lock();
+        let Some(running) = &mut state.running else { return };
+        let may_panic = || options.may_panic || self.0.setup.disk.excuses_exit();
+        if !running.has_panicked && output == Output::Stderr && is_panic(line) && !may_panic() {
+            running.has_panicked = true;
+            running.lines.clear();
+            let guest = self.clone();
+            drop(self.0.machine.spawn(async move {
+                executor::sleep(PANIC_TIME).await;
+                guest.0.state.lock().running.iter().for_each(|running| guest.report_panic(running));
+            }));
+        }
+        if !line.trim().is_empty()
+            && !is_operation(line)
+            && (!running.has_panicked || running.lines.len() < LINES_SHOWN)
+        {
+            running.lines.push(line.to_owned());
+            running.lines.drain(..running.lines.len().saturating_sub(LINES_SHOWN));
+        }
+    }
+
+    /// Handles the lines that the guest has not ended with a newline, because it will print no more.
+    fn print_unfinished_lines(&self) {
+        let lines = self.0.state.lock().running.as_ref().map(|running| running.control.take_unfinished_lines());
+        lines.into_iter().flatten().for_each(|(output, line)| self.printed(output, None, &line));
+    }
+
+    fn report_panic(&self, running: &Running) {
+        if running.has_panicked {
+            self.fail(format!("{} panics", self.name()), running);
+        }
+    }
+
+    fn fail(&self, why: String, running: &Running) {
+        let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
+        self.0.setup.log.blame(AbortKind::Program, self.name(), why + &lines);
+    }
+
+    fn ended(&self, ending: Result<Exit, Error>) {
+        let Setup { name, options, log, net, .. } = &self.0.setup;
+        let exit = match ending {
+            Ok(exit) => exit,
+            Err(error) => return log.give_up(format!("{name} {error}")),
+        };
+        net.kill(self.address());
+        let how = match exit {
+            Exit::Code(0) => Ending::Succeeded,
+            _ => Ending::Failed { status: exit.to_string().into() },
+        };
+        let Some(running) = self.end_process(how) else { return };
+        if running.is_stopping && matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGTERM)) {
+            return;
+        }
+        let is_listed = matches!(exit, Exit::Code(code) if options.exit_codes.contains(&(code as u64)));
+        let restart = || self.start_at(SimTime::current().now() + Duration::from_millis(options.restart_ms));
+        // A program that gives up exits or aborts. Any other signal is a crash.
+        let has_given_up =
+            matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGABRT)) && self.0.setup.disk.excuses_exit();
+        match options.on_exit {
+            on_exit if (on_exit == OnExit::Fail || !is_listed) && has_given_up => restart(),
+            OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
+            _ if !is_listed => self.fail(
+                format!("{name} ends with {exit}, but exit_codes allows only {:?}", options.exit_codes),
+                &running,
+            ),
+            on_exit => {
+                self.0.state.lock().checked_exits += u64::from(exit == Exit::Code(0) || on_exit == OnExit::Done);
+                match on_exit {
+                    OnExit::Restart => restart(),
+                    _ => self.0.state.lock().is_done = true,
+                }
+            }
+        }
+    }
+
+    fn end_process(&self, how: Ending) -> Option<Running> {
+        let Setup { name, log, reader, store, .. } = &self.0.setup;
+        self.print_unfinished_lines();
+        store.process_ended(name);
+        let running = self.0.state.lock().running.take()?;
+        running.process.kill();
+        log.record(name, ProgramEvent::Ended { how });
+        reader.ended(name);
+        self.report_panic(&running);
+        Some(running)
+    }
+
+    /// Called when the run is over. Fails the run if the program should have ended by now.
+    pub(super) fn expect_done(&self) {
+        self.print_unfinished_lines();
+        let state = self.0.state.lock();
+        state.running.iter().for_each(|running| self.report_panic(running));
+        if self.0.setup.options.on_exit == OnExit::Done && !state.is_done {
+            let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
+            match &state.running {
+                Some(running) => self.fail(why, running),
+                None => self.0.setup.log.blame(AbortKind::Program, self.name(), why),
+            }
+        }
+    }
+
+    /// Kills the guest's real processes immediately, and prevents any restart. This also works while the simulation
+    /// unwinds from a panic.
+    pub(super) fn abandon(&self) {
+        let mut state = self.0.state.lock();
+        state.is_done = true;
+        state.launch = None;
+        if let Some(running) = state.running.take() {
+            running.process.kill();
+            running.control.abandon();
+        }
+    }
+}
+
+impl ProgramMachine for Guest {
+    fn name(&self) -> &str {
+        &self.0.setup.name
+    }
+
+    fn is_called(&self, name: &str) -> bool {
+        self.name() == name || self.0.setup.options.name == name
+    }
+
+    fn address(&self) -> IpAddr {
+        self.0.setup.address.into()
+    }
+
+    fn clock(&self) -> &SimClock {
+        &self.0.setup.clock
+    }
+
+    fn disk(&self) -> &dyn ProgramDisk {
+        &self.0.setup.disk
+    }
+
+    fn is_server(&self) -> bool {
+        self.0.is_server.load(Relaxed)
+    }
+
+    fn leads(&self) -> Option<bool> {
+        let Setup { leaders, options, .. } = &self.0.setup;
+        leaders.of(&options.name).map(|leader| leader == self.name())
+    }
+
+    fn works(&self) -> bool {
+        self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
+    }
+
+    fn processes(&self, pattern: &Regex) -> Vec<Box<dyn ProgramProcess>> {
+        processes::matching(self, pattern)
+    }
+
+    fn hold(&self) {
+        self.0.state.lock().holds += 1;
+    }
+
+    fn release(&self) {
+        self.0.state.lock().holds -= 1;
+        self.start_unless_done();
+    }
+
+    fn kill(&self) -> bool {
+        self.0.setup.net.kill(self.address());
+        self.end_process(Ending::Killed).is_some()
+    }
+
+    fn ask_to_stop(&self) {
+        if let Some(running) = &mut self.0.state.lock().running {
+            running.is_stopping = true;
+            running.control.signal(libc::SIGTERM);
+        }
+    }
+
+    fn power_off(&self, torn: Option<Seed>) -> bool {
+        match torn {
+            Some(seed) => self.lose_power(&mut seed.rng()),
+            None => self.lose_power(&mut Zeros),
+        }
+    }
+
+    fn flip_bits(&self, paths: &Paths, sectors: u64, seed: Seed) -> u64 {
+        self.rot(paths, sectors, &mut seed.rng())
+    }
+
+    fn pause(&self) -> Option<Paused> {
+        let mut state = self.0.state.lock();
+        let running = state.running.as_mut()?;
+        running.pauses += 1;
+        running.process.pause();
+        Some(Paused { start: state.starts })
+    }
+
+    fn resume(&self, Paused { start }: Paused) -> bool {
+        let mut state = self.0.state.lock();
+        let is_same = state.starts == start;
+        let Some(running) = state.running.as_mut().filter(|_| is_same) else { return false };
+        running.pauses -= 1;
+        if running.pauses == 0 {
+            running.process.resume();
+        }
+        true
+    }
+}

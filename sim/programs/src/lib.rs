@@ -1,0 +1,320 @@
+//! A user's programs, which run beside the members: their machines, their requests to the cluster, and their checks.
+//!
+//! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
+//! [`calls`] and the [`checks`] with guests.
+//!
+//! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
+//!   sockets, and `disk.rs` lets faults hit its files. `leaders.rs` tells which machine leads.
+//! - `calls/` records the calls of programs and lets faults hit them. `store/` records what the calls change.
+//! - `checks/` judges the programs while they run, and `oracle/` judges them by the history of the run.
+//! - `search/` chooses the faults for a scenario that leaves them to the simulator.
+//! - `kubernetes.rs` starts a control plane.
+//! - `log.rs` records what programs do, and why they end the run.
+//!
+//! `detcd-sim-core` reads the programs of a scenario, and its faults reach them through the traits of
+//! [`detcd_sim_core::faults::programs`].
+pub mod calls;
+pub mod checks;
+mod disk;
+mod guest;
+mod host;
+mod kubernetes;
+mod leaders;
+mod log;
+pub mod oracle;
+pub mod search;
+mod store;
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use detcd_guest::{Disk, Installation};
+use detcd_history::NodeNumber;
+use detcd_kubernetes::Balancer;
+use detcd_oracle::checkers::Verdict;
+use detcd_sim_core::{
+    faults::programs::{ProgramCalls, ProgramMachine},
+    monitor::watchdog::Abort,
+    scenario::programs::{KubernetesOptions, PROGRAMS_MAX, Pattern, ProgramOptions, is_host_name},
+};
+use detcd_world::{
+    addresses::{client_ip, client_url, node_ip},
+    clock::{SimClock, drift},
+    executor::SimTime,
+    net::SimNet,
+    seed::Seed,
+};
+use parking_lot::Mutex;
+
+use self::{
+    calls::{Caller, Calls, Interceptor},
+    checks::{Checks, output::Reader},
+    disk::GuestDisk,
+    guest::Setup,
+    host::Hosts,
+    kubernetes::ControlPlane,
+    leaders::Leaders,
+};
+pub use self::{
+    checks::{
+        comparison::{Comparison, INPUT_LOST},
+        output::MARK,
+    },
+    guest::Guest,
+    log::{Log, Stop},
+    store::StoreLog,
+};
+use crate::oracle::{HISTORY, check_printed_history};
+
+/// The name of the report row that says whether the programs could be run, and whether they exited only in allowed
+/// ways.
+pub const PROGRAMS: &str = "programs";
+
+/// The programs of one run. Clones share their state.
+#[derive(Clone)]
+pub struct Programs(Arc<Shared>);
+
+struct Shared {
+    net: SimNet,
+    seed: Seed,
+    settings: Settings,
+    log: Log,
+    checks: Checks,
+    reader: Arc<Reader>,
+    hosts: Hosts,
+    leaders: Leaders,
+    store: StoreLog,
+    interceptor: Interceptor,
+    balancer: Balancer,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    guests: Vec<Guest>,
+    /// The number of machine addresses that have been allocated.
+    machines: u64,
+    /// The report row of the comparison, once the run is over.
+    compared: Option<(&'static str, Verdict)>,
+}
+
+pub struct Settings {
+    /// The number of members at the start.
+    pub members: usize,
+    /// The wall-clock time of guests at the start of the run, as the time since the Unix epoch.
+    pub wall: Duration,
+    pub drift_ppm_max: u32,
+    pub patterns: Vec<Pattern>,
+    pub comparison: Option<Comparison>,
+    /// See [`Installation::fsync_saves_name`].
+    pub fsync_saves_name: bool,
+    /// Whether a search makes this run to learn its places.
+    pub is_survey: bool,
+}
+
+/// Ends all guests and frees their disks when it is dropped, even during a panic.
+pub struct Cleanup(Programs);
+
+impl Programs {
+    pub fn new(net: SimNet, store: StoreLog, seed: Seed, settings: Settings) -> (Programs, Cleanup) {
+        let log = store.log().clone();
+        let checks = Checks::new(log.clone());
+        let member = |number| (NodeNumber(number).to_string(), version_4(node_ip(number)));
+        let hosts: Hosts = Arc::new(Mutex::new((1..=settings.members).map(member).collect()));
+        let leaders = Leaders::new(hosts.clone(), log.clone());
+        let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), leaders.clone(), log.clone()));
+        let programs = Programs(Arc::new(Shared {
+            net,
+            seed,
+            settings,
+            log,
+            checks,
+            reader,
+            hosts,
+            leaders,
+            store,
+            interceptor: Interceptor::default(),
+            balancer: Balancer::default(),
+            state: Mutex::default(),
+        }));
+        (programs.clone(), Cleanup(programs))
+    }
+
+    pub fn log(&self) -> &Log {
+        &self.0.log
+    }
+
+    pub fn checks(&self) -> &Checks {
+        &self.0.checks
+    }
+
+    /// The calls of all programs, for faults to hit.
+    pub fn interceptor(&self) -> Arc<dyn ProgramCalls> {
+        Arc::new(self.0.interceptor.clone())
+    }
+
+    /// The machines that run guests, for faults to hit.
+    pub fn machines(&self) -> Vec<Arc<dyn ProgramMachine>> {
+        self.guests().into_iter().map(|guest| Arc::new(guest) as Arc<dyn ProgramMachine>).collect()
+    }
+
+    /// Returns the recorder for the calls of a machine.
+    pub fn calls(&self, caller: Caller) -> Calls {
+        Calls::new(caller, self.0.log.clone(), self.0.store.clone(), self.0.interceptor.clone())
+    }
+
+    fn guests(&self) -> Vec<Guest> {
+        self.0.state.lock().guests.clone()
+    }
+
+    /// Allocates the address of another machine. `None` if there are too many.
+    pub fn next_address(&self) -> Option<IpAddr> {
+        let mut state = self.0.state.lock();
+        state.machines += 1;
+        (state.machines <= PROGRAMS_MAX).then(|| client_ip(state.machines - 1))
+    }
+
+    /// Gives each program its machines, and starts it at its time. Relative paths are resolved against `folder`.
+    pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
+        for options in programs {
+            self.0.leaders.add(options);
+            for number in 1..=options.count {
+                let address = self.next_address().expect("a scenario has no more programs than there are addresses");
+                let guest = self.add(options, number, address, folder);
+                let start_ms = options.start_ms.draw(self.0.seed.child("start of guest", guest.number()));
+                guest.start_at(Duration::from_millis(start_ms as u64));
+            }
+        }
+    }
+
+    /// Starts a control plane, and keeps the programs that were added so far from starting before it is ready.
+    pub fn start_kubernetes(&self, options: &KubernetesOptions, folder: &Path) {
+        let Shared { net, log, hosts, store, balancer, .. } = &*self.0;
+        let launches = match options.launches(folder) {
+            Ok(launches) => launches,
+            Err(why) => return log.give_up(format!("Kubernetes does not start: {why}")),
+        };
+        let programs = self.guests();
+        hosts.lock().push((detcd_kubernetes::HOST.into(), *detcd_kubernetes::ADDRESS.ip()));
+        self.start_all(&launches, folder);
+        let control_plane = ControlPlane {
+            options: options.clone(),
+            parts: self.guests().split_off(programs.len()),
+            programs,
+            balancer: balancer.clone(),
+            net: net.sockets((*detcd_kubernetes::ADDRESS.ip()).into()),
+            store: store.clone(),
+            log: log.clone(),
+        };
+        control_plane.start();
+    }
+
+    /// Makes the machine for this instance of a program. If that fails, the run ends.
+    pub fn add(&self, options: &ProgramOptions, instance: u64, address: IpAddr, folder: &Path) -> Guest {
+        let Shared { net, seed, settings, log, reader, hosts, store, balancer, state, .. } = &*self.0;
+        let name = options.instance(instance);
+        let urls: Vec<_> = (1..=settings.members).map(|number| client_url(NodeNumber(number))).collect();
+        let command = options.command(instance, address, &urls.join(","), folder);
+        let seed = seed.child(&format!("guest {name}"), 0);
+        let disk = options.files(instance, folder).and_then(|files| {
+            let installation = Installation {
+                files,
+                texts: options.texts.clone(),
+                user: options.user,
+                wall: settings.wall,
+                seed: seed.child("disk", 0).0,
+                fsync_saves_name: settings.fsync_saves_name,
+            };
+            Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
+        });
+        let host = (name.clone(), version_4(address));
+        // A cluster member that runs as a guest is already in `hosts`.
+        if is_host_name(&name) && !hosts.lock().contains(&host) {
+            hosts.lock().push(host);
+        }
+        let mut state = state.lock();
+        let number = state.guests.len() as u64;
+        let caller = Caller {
+            program: options.name.as_str().into(),
+            machine: name.as_str().into(),
+            retries_per_second_max: options.retries_per_second_max,
+        };
+        let setup = Setup {
+            calls: self.calls(caller),
+            store: store.clone(),
+            balancer: balancer.clone(),
+            disk: GuestDisk::new(name.as_str().into(), log.clone(), settings.is_survey),
+            leaders: self.0.leaders.clone(),
+            clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
+            name: name.into(),
+            number,
+            address: version_4(address),
+            hosts: hosts.clone(),
+            options: options.clone(),
+            seed,
+            net: net.clone(),
+            log: log.clone(),
+            reader: reader.clone(),
+        };
+        let guest = Guest::new(setup, command.and_then(|command| Ok((command, disk?))));
+        state.guests.push(guest.clone());
+        guest
+    }
+
+    /// Called when the run is over. Evaluates the checks that are about its end, and then kills the guests. This must
+    /// happen before the members stop, so that no guest complains that the members are gone.
+    pub fn finish(&self) {
+        self.guests().iter().for_each(Guest::expect_done);
+        self.0.reader.expect_printed();
+        self.0.store.finish();
+        let comparison = self.0.settings.comparison.as_ref().filter(|_| self.0.log.stop().is_none());
+        self.0.state.lock().compared = comparison.map(|comparison| comparison.finish(&self.0.log));
+        self.guests().iter().for_each(Guest::abandon);
+    }
+
+    /// Returns the failure that has ended the run, if there is one.
+    pub fn failure(&self) -> Option<Abort> {
+        let Stop::Failed(mut failure) = self.0.log.stop()? else { return None };
+        let comparison = self.0.settings.comparison.as_ref();
+        failure.text.extend(comparison.and_then(|comparison| comparison.first_difference(&self.0.log, &failure.text)));
+        Some(failure)
+    }
+
+    /// Returns the verdicts of the checks, as rows of a report. If the run has ended early as undecided, the only row
+    /// gives the reason. If it has ended early with a failure, there are no rows.
+    pub fn verdicts(&self) -> Vec<(&'static str, Verdict)> {
+        match self.0.log.stop() {
+            Some(Stop::Undecided(why)) => return vec![(PROGRAMS, Verdict::Undecided { why })],
+            Some(Stop::Failed(_)) => return Vec::new(),
+            None => {}
+        }
+        let mut rows = self.0.checks.verdicts(|kind, name| self.0.reader.why_idle(kind, name));
+        rows.extend(self.0.reader.verdicts().chain(self.0.store.verdict()).chain(self.0.state.lock().compared.clone()));
+        let printed = self.0.log.recorder().with(|record| check_printed_history(&record.history));
+        rows.extend(printed.map(|verdict| (HISTORY, verdict)));
+        let exits = self.guests().iter().map(Guest::checked_exits).sum();
+        rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
+        if rows.is_empty() {
+            let why = "no check ran. Let a program print a line such as `@detcd enter NAME` or `@detcd {\"call\":...}`, \
+                       give the scenario `[[checks]]` or `[compare]`, or let a program end with on_exit = 'done'";
+            rows.push(("checks", Verdict::Undecided { why: why.into() }));
+        }
+        rows
+    }
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        let State { guests, .. } = std::mem::take(&mut *self.0.0.state.lock());
+        guests.iter().for_each(Guest::abandon);
+    }
+}
+
+fn version_4(address: IpAddr) -> Ipv4Addr {
+    let IpAddr::V4(address) = address else { unreachable!("all addresses are of version 4") };
+    address
+}

@@ -1,0 +1,27 @@
+//! Judges a user's programs by the history of a run, without any code in the programs.
+//!
+//! - `outcome` sums up what the programs have achieved, and `reference` compares that with runs without faults.
+//! - `places` lists the writes and watches of a run without faults, at which a search then injects its faults.
+//!   `files` adds the operations on files.
+//! - `operations` checks the calls to a store that programs have printed.
+//! - `keys` has the checks that a scenario states about keys.
+//! - `met` tells which faults the programs have met.
+mod files;
+mod keys;
+mod met;
+mod operations;
+mod outcome;
+mod places;
+mod reference;
+#[cfg(test)]
+mod tests;
+
+pub use self::{
+    files::FilePlace,
+    keys::KeyState,
+    met::{Met, met},
+    operations::{HISTORY, check_printed_history, printed_history},
+    outcome::Outcome,
+    places::{Places, ProgramPlaces, WatchPlace, WritePlace},
+    reference::{Difference, Reference},
+};

@@ -1,0 +1,101 @@
+//! Checks the history that programs have printed, with the same checker as `check-history`.
+use detcd_history::{Event, OperationPhase, ProgramEvent, Stamped, Text};
+use detcd_linearizability::{self as linearizability, Judgement, Options, Order};
+use detcd_oracle::{
+    checkers::{Verdict, Violation},
+    describe,
+};
+
+/// The name of the check in reports.
+pub const HISTORY: &str = "history";
+const NO_WRITE: &str = "no write has been acknowledged, so none could be lost. Let a client write, and print the end of \
+                        each call";
+
+/// A line of the history, with the event that has it.
+struct Line<'a> {
+    stamped: &'a Stamped,
+    number: u64,
+    text: &'a Text,
+}
+
+fn lines(history: &[Stamped]) -> impl Iterator<Item = Line<'_>> {
+    history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Program { what: ProgramEvent::Operation { number, line, .. }, .. } => {
+            Some(Line { stamped, number: *number, text: line })
+        }
+        _ => None,
+    })
+}
+
+/// Returns the printed history as a file for `check-history`. It is empty if no program has printed one.
+pub fn printed_history(history: &[Stamped]) -> String {
+    lines(history).flat_map(|line| [line.text, "\n"]).collect()
+}
+
+/// Returns the verdict on the printed history, or `None` if no program has printed one.
+pub fn check_printed_history(history: &[Stamped]) -> Option<Verdict> {
+    let lines: Vec<_> = lines(history).collect();
+    lines.first()?;
+    let Judgement { verdict, counts, contradiction, last_checked, .. } = match judge(&printed_history(history)) {
+        Ok(judgement) => judgement,
+        Err(error) => {
+            let printer = lines.get(error.line as usize - 1).map(|line| describe::event(&line.stamped.event).0);
+            let printer = printer.map_or("a program".into(), |subject| subject.to_string());
+            let why = format!("{printer} has printed {}; expected {}", error.found, error.expected);
+            return Some(Verdict::Undecided { why });
+        }
+    };
+    let last_checked = last_checked.checked_sub(1).map_or(0, |index| lines[index as usize].stamped.sequence);
+    Some(match verdict {
+        linearizability::Verdict::Violation(found) => {
+            let calls: Vec<_> = contradiction.iter().map(|line| lines[*line as usize - 1].number).collect();
+            Verdict::Violated(violation(&lines, &calls, found.stuck[0].expected.join(" or ")))
+        }
+        _ if let Some(why) = unobserved_fault(history, last_checked) => Verdict::Undecided { why },
+        linearizability::Verdict::Undecided { why } => Verdict::Undecided { why },
+        linearizability::Verdict::Linearizable if !history.iter().any(acknowledges_write) => {
+            Verdict::Undecided { why: NO_WRITE.into() }
+        }
+        linearizability::Verdict::Linearizable => Verdict::Holds { checked: counts.observed as u64, undecided: 0 },
+    })
+}
+
+fn acknowledges_write(stamped: &Stamped) -> bool {
+    let Event::Program { what, .. } = &stamped.event else { return false };
+    matches!(what, ProgramEvent::Operation { phase: OperationPhase::Succeeded, is_read: false, .. })
+}
+
+fn judge(text: &str) -> Result<Judgement, linearizability::ParseError> {
+    let options = Options { order: Some(Order::Lines), ..Options::default() };
+    linearizability::check_file(HISTORY, text, options).map(|(_, judgement)| judgement)
+}
+
+/// `calls` are the numbers of the calls that contradict each other. The last one has the wrong answer.
+fn violation(lines: &[Line], calls: &[u64], expected: String) -> Violation {
+    let own: Vec<_> = lines.iter().filter(|line| Some(&line.number) == calls.last()).collect();
+    let [call, end] = own[..] else { unreachable!("a wrong answer has a call and a return") };
+    let (program, request) = describe::event(&call.stamped.event);
+    let (_, answer) = describe::event(&end.stamped.event);
+    let got = answer.split_once(": ").map_or(&*answer, |(_, got)| got);
+    let events = lines.iter().filter(|line| calls.contains(&line.number)).map(|line| line.stamped.sequence);
+    Violation::new(format!("{program} {request}"), expected, got)
+        .at_event(end.stamped.sequence)
+        .between(events.collect())
+}
+
+/// Explains why the history proves nothing, if the last fault came after the event `last_checked`, with which the last
+/// call with a checked answer began.
+fn unobserved_fault(history: &[Stamped], last_checked: u64) -> Option<String> {
+    let (begin, fault) = history.iter().rev().find_map(|stamped| match &stamped.event {
+        Event::Fault { fault, on: true, is_harmless: false } => Some((stamped.sequence, fault)),
+        _ => None,
+    })?;
+    (last_checked < begin).then(|| {
+        format!(
+            "no read has succeeded after {} began, so a loss would not show. Let a client read until the run ends. If \
+             the store has not come back, `--log programs=info` shows why. If it needs more time, raise \
+             recovery_phase_ms",
+            describe::id_of_fault(fault)
+        )
+    })
+}

@@ -1,0 +1,136 @@
+//! The comparison finds what a program has got wrong, and allows what a correct program may do.
+use std::sync::Arc;
+
+use detcd_history::{
+    Access, Change, ChangeKind, Event, Nanos, NodeNumber, Phase, ProgramEvent, Stamped, without_random_words,
+};
+
+use super::*;
+
+/// Builds the outcome of a run whose recovery phase lasts from 20 s to 40 s. Each step has the form `SECOND VERB [KEY
+/// [VALUE]]`, and a value with fields has the form `a=1&b=2`.
+fn outcome(steps: &str) -> Outcome {
+    let mut events = vec![(20, Event::Phase(Phase::Recovery)), (40, Event::Phase(Phase::Over))];
+    for step in format!("0 start, {steps}").split(", ") {
+        let mut words = step.split(' ');
+        let [second, verb, key, value] = [(); 4].map(|()| words.next().unwrap_or_default());
+        let act = |what| Event::Program { program: "a".into(), what };
+        let change = |kind, lease| {
+            let field =
+                |text: &str| text.split_once('=').map_or(("".into(), text.into()), |(a, b)| (a.into(), b.into()));
+            let fields = value.split('&').filter(|_| kind != ChangeKind::Deleted).map(field).collect();
+            let name = without_random_words(key).into();
+            let difference = "".into();
+            let change = Change {
+                revision: 0,
+                key: key.into(),
+                name,
+                kind,
+                fields,
+                difference,
+                lease,
+                writer: None,
+                is_volatile: false,
+            };
+            Event::Changed { node: NodeNumber(1), change: Arc::new(change) }
+        };
+        let event = match verb {
+            "start" => act(ProgramEvent::Started),
+            "call" => {
+                act(ProgramEvent::Call { number: 1, peer: "n1".into(), request: "".into(), access: Access::Other })
+            }
+            "answer" => act(ProgramEvent::Answer { number: 1, answer: "".into() }),
+            "watch" => act(ProgramEvent::Watching { key: key.into() }),
+            "unwatch" => act(ProgramEvent::WatchEnded { key: key.into(), has_failed: false }),
+            "put" => change(ChangeKind::Created, 0),
+            "lease" => change(ChangeKind::Created, 7),
+            "update" => change(ChangeKind::Updated, 0),
+            "delete" => change(ChangeKind::Deleted, 0),
+            _ => panic!("there is no step {step:?}"),
+        };
+        events.push((second.parse().unwrap(), event));
+    }
+    events.sort_by_key(|(second, _)| *second);
+    let stamp =
+        |(sequence, (second, event)): (_, (u64, _))| Stamped { at: Nanos(second * 1_000_000_000), sequence, event };
+    let history: Vec<_> = (0..).zip(events).map(stamp).collect();
+    Outcome::of(&history, &[("a".to_owned(), "a".to_owned())].into())
+}
+
+/// Compares a run with two runs without faults. `expected` is the start of the first difference, or empty for none.
+#[track_caller]
+fn check_with([first, second]: [&str; 2], run: &str, expected: &str) {
+    let (_, differences) = Reference([outcome(first), outcome(second)]).compare(&outcome(run), &["ignored/*/".into()]);
+    let got = differences.first().map_or("", |difference| &difference.text);
+    assert!(got.starts_with(expected) && got.is_empty() == expected.is_empty(), "{got}");
+}
+
+#[track_caller]
+fn check(without_faults: &str, run: &str, expected: &str) {
+    check_with([without_faults; 2], run, expected);
+}
+
+#[test]
+fn the_whole_history_of_a_key_counts() {
+    check("1 put k v", "9 put k v", "");
+    check("1 put k v", "1 put k v, 2 delete k, 3 put k v", "k is deleted too often");
+    check("1 put k/12345678", "1 put k/23456789, 2 put k/34567890, 3 delete k/34567890", "k/* is created too often");
+    check("1 put k v, 2 put l v", "1 put k v", "l is missing at the end");
+    check("1 put k v, 2 delete k", "1 put k v", "k is left over at the end");
+    check("1 put k v, 2 update k w", "1 put k v", "k ends with another value, \"v\", but with \"w\"");
+}
+
+#[test]
+fn an_object_may_have_further_fields_and_a_list_another_order_but_no_further_items() {
+    check("1 put k items[0]=a", "1 put k items[0]=a&retried=once", "");
+    check("1 put k items[0]=a", "1 put k items[0]=a&items[1]=a", "k ends with a longer list");
+    check("1 put k items[0]=a, 25 update k items[0]=b", "1 put k items[0]=b&items[1]=a", "");
+    let ports = "1 put k ports[0].name=a&ports[1].name=b";
+    check(ports, "1 put k ports[0].name=b&ports[1].name=a", "");
+    check(ports, "1 put k ports[0].name=b", "k ends with another ports[0].name");
+}
+
+#[test]
+fn a_correct_program_may_skip_states_and_repeat_temporary_work_after_a_restart() {
+    check("1 put k v, 2 delete k, 3 put l v, 4 update l w", "5 put l w", "");
+    let twice = "1 put k v, 2 delete k, 4 put k v, 5 delete k";
+    check("1 put k v, 2 delete k", twice, "k is created too often");
+    check("1 put k v, 2 delete k", &format!("3 start, {twice}"), "");
+    check("1 put ignored/a/k v", "1 put ignored/b/l w", "");
+}
+
+#[test]
+fn a_key_with_a_lease_only_has_to_come_back() {
+    check("1 lease k/11111111 a", "1 lease k/22222222 a, 5 delete k/22222222, 6 lease k/33333333 b", "");
+    check("1 lease k/11111111 a", "1 lease k/22222222 a, 6 lease k/33333333 a", "");
+    check("1 lease k/11111111 a", "1 lease k/22222222 a, 5 delete k/22222222", "k/* is missing at the end");
+}
+
+#[test]
+fn what_differs_without_faults_is_random() {
+    check_with(["1 put k v", "1 put k w"], "1 put k x", "");
+    check_with(["1 put k/17 v", "1 put k/4 v"], "1 put k/9 v", "");
+    check_with(["1 put k/17/state v", "1 put k/4/state v"], "1 put k/9/state v", "");
+    check_with(["1 put k/abc v", "1 put k/xyz v"], "1 put k/rst v", "");
+}
+
+#[test]
+fn work_that_never_ends_only_has_to_go_on() {
+    let jobs = "1 put jobs/1, 32 put jobs/2, 38 put jobs/3";
+    check(jobs, "1 put jobs/1, 39 put jobs/2", "");
+    check(jobs, "1 put jobs/1", "jobs/* is no longer written");
+    check("32 answer, 38 answer", "31 answer", "");
+    check("32 answer, 38 answer", "29 answer", "a does not work again");
+    check("38 answer", "1 answer", "");
+}
+
+#[test]
+fn watches_come_back_and_calls_calm_down() {
+    check("1 watch k", "1 watch k, 5 unwatch k, 25 watch k", "");
+    check("1 watch k", "1 watch k, 5 unwatch k", "a no longer watches k");
+    check("1 watch k, 35 unwatch k", "1 start", "");
+    check("1 watch k", "0 start, 1 watch k, 5 unwatch k, 6 start", "");
+    check("1 watch k", "0 start, 2 start, 3 watch k, 5 unwatch k", "a no longer watches k");
+    check("35 call", &["35 call"; 110].join(", "), "");
+    check("35 call", &["35 call"; 111].join(", "), "a does not calm down");
+}

@@ -1,0 +1,223 @@
+//! Turns the places of a survey into the faults that a search tries.
+//!
+//! A short sweep tries only the start of the list, so [`Rank`] puts the faults first that are likeliest to find a bug.
+use detcd_sim_core::{
+    monitor::trigger::{Moment, Verb, WriteTrigger},
+    scenario::{Cue, Scenario, programs::API_SERVER},
+};
+use detcd_world::seed::Seed;
+
+use super::{
+    chosen::{Action, Fault, Faults, On, Start},
+    stores,
+};
+use crate::oracle::{Places, ProgramPlaces, WatchPlace, WritePlace};
+
+const LAG_MS: u64 = 2_000;
+const BATCH_MS: u64 = 3_000;
+/// The time for which a killed program stays down.
+const DOWN_MS: u64 = 1_000;
+/// The duration of a fault that is not meant to outlast a lease.
+const SHORT_MS: u64 = 3_000;
+/// The time after which the connection of a lost answer is reset.
+const LOST_MS: u64 = 100;
+/// A fault begins this long before the event that it is aimed at, because times differ a little between seeds.
+const LEAD_MS: u64 = 200;
+/// The lease of controller-runtime's leader election lasts this long by default.
+const KUBERNETES_TTL_S: u64 = 15;
+const MIXED_MAX: u64 = 3;
+
+/// The position of a fault in the list. Faults of equal rank stay in the order of their programs and their places.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// See [`WritePlace::round`]. The round counts more than the tier, because a write that repeats an earlier one
+    /// probably comes from the same code, which a fault has tested already.
+    round: usize,
+    tier: Tier,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    /// A watch that lags, and a kill between two writes. These have found most bugs in other programs.
+    Proven,
+    /// The program loses an answer, a lease, its place in a watch or the store. It then runs code for errors, which
+    /// its own tests seldom reach.
+    Losses,
+    /// The program loses nothing, and only learns or acts late. These faults mostly vary those of the other tiers.
+    Delays,
+}
+
+impl Tier {
+    fn in_round(self, round: usize) -> Rank {
+        Rank { round, tier: self }
+    }
+
+    /// The rank at a place that repeats no other.
+    fn first(self) -> Rank {
+        self.in_round(0)
+    }
+}
+
+/// A program that the search tests as a client of etcd or of Kubernetes.
+struct Client<'a> {
+    program: &'a str,
+    places: &'a ProgramPlaces,
+    run_ms: u64,
+    /// The number of API servers. It is 0 without Kubernetes.
+    api_servers: u64,
+}
+
+/// Returns the faults of the seeds from 1 on. Each item aims at one place.
+pub(super) fn list(scenario: &Scenario, places: &Places) -> Vec<Faults> {
+    let mut ranked: Vec<_> = clients(scenario, places).flat_map(|client| client.all()).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let all = ranked.into_iter().map(|(_, faults)| Faults(faults)).chain(stores::list(scenario, places));
+    all.filter(|faults| are_allowed(scenario, faults)).collect()
+}
+
+/// Returns a random mixture of the items of `list`. With several API servers, it may also restart a program on a server
+/// that is behind.
+pub(super) fn mixture(scenario: &Scenario, places: &Places, list: &[Faults], seed: Seed) -> Faults {
+    if scenario.cluster.nodes == 0 {
+        let Faults(mut series) = stores::series(scenario, places, seed);
+        series.retain(|fault| is_allowed(scenario, fault));
+        if !series.is_empty() {
+            return Faults(series);
+        }
+    }
+    let mut draws = seed.draws();
+    let stale = clients(scenario, places).flat_map(|client| client.stale_servers());
+    let stale: Vec<_> = stale.filter(|faults| are_allowed(scenario, faults)).collect();
+    if !stale.is_empty() && draws.below(2) == 0 {
+        return draws.one_of(&stale);
+    }
+    let count = if list.is_empty() { 0 } else { draws.between(2, MIXED_MAX) };
+    Faults((0..count).flat_map(|_| draws.one_of(list).0).collect())
+}
+
+fn clients<'a>(scenario: &'a Scenario, places: &'a Places) -> impl Iterator<Item = Client<'a>> {
+    let api_servers = scenario.programs.kubernetes.as_ref().map_or(0, |kubernetes| kubernetes.api_servers);
+    let programs = scenario.programs.search.iter().flat_map(|search| &search.on);
+    programs.filter(|_| scenario.cluster.nodes > 0).filter_map(move |program| {
+        // An operator that only starts and renews its lease has done nothing that a fault could spoil.
+        let places = places.0.get(program).filter(|places| api_servers == 0 || !places.writes.is_empty())?;
+        Some(Client { program, places, run_ms: scenario.run_ms, api_servers })
+    })
+}
+
+/// A fault has no duration if it would begin after the phase of faults.
+fn is_allowed(scenario: &Scenario, fault: &Fault) -> bool {
+    let is_skipped = scenario.programs.search.iter().any(|search| search.skip.contains(&fault.action.kind()));
+    fault.duration_ms > 0 && !is_skipped
+}
+
+fn are_allowed(scenario: &Scenario, faults: &Faults) -> bool {
+    faults.0.iter().all(|fault| is_allowed(scenario, fault))
+}
+
+/// Items of the list, each with its rank.
+type Ranked = Vec<(Rank, Vec<Fault>)>;
+
+impl Client<'_> {
+    fn all(&self) -> Ranked {
+        let watches = self.places.watches.iter().flat_map(|watch| self.at_watch(watch));
+        let writes = self.places.writes.iter().flat_map(|write| self.at_write(write));
+        let others = self.places.first_call_ms.iter().flat_map(|at_ms| self.at_any_time(*at_ms));
+        watches.chain(writes).chain(others).collect()
+    }
+
+    /// The duration of a fault that makes the program's leases expire.
+    fn long_ms(&self) -> u64 {
+        // A client library may need another TTL to notice that a lease is gone.
+        let ttl_s = if self.api_servers > 0 { KUBERNETES_TTL_S } else { self.places.ttl_s.saturating_mul(2) };
+        ttl_s.saturating_mul(1_000).min(self.run_ms) + SHORT_MS
+    }
+
+    /// Makes a fault that hits the program at this time, and ends with the phase of faults at the latest.
+    fn at(&self, action: Action, at_ms: u64, duration_ms: u64) -> Fault {
+        let duration_ms = duration_ms.min(self.run_ms.saturating_sub(at_ms));
+        Fault::new(action, On::named(self.program), Start::At(at_ms), duration_ms)
+    }
+
+    fn when(&self, action: Action, trigger: WriteTrigger, from_ms: u64, duration_ms: u64) -> Fault {
+        let duration_ms = if from_ms < self.run_ms { duration_ms } else { 0 };
+        Fault::new(action, On::named(self.program), Start::When { trigger: Cue::Write(trigger), from_ms }, duration_ms)
+    }
+
+    fn trigger(&self, moment: Moment, WritePlace { verb, key, count, .. }: &WritePlace) -> WriteTrigger {
+        // A place has the count 0 if no call has its key, and a trigger counts from 1.
+        WriteTrigger { program: self.program.to_owned(), moment, verb: *verb, count: (*count).max(1), key: key.clone() }
+    }
+
+    fn at_watch(&self, WatchPlace { key, opened_ms, first_event_ms }: &WatchPlace) -> Ranked {
+        let event_ms = first_event_ms.map_or(opened_ms + SHORT_MS, |at_ms| at_ms.saturating_sub(LEAD_MS));
+        let hold = |lag_ms| Action::HoldWatch { key: Some(key.clone()), lag_ms };
+        let batch = Action::BatchWatch { key: key.clone(), period_ms: BATCH_MS };
+        let broken = self.at(Action::BreakWatch { key: key.clone() }, event_ms, SHORT_MS);
+        let mut ranked = Vec::new();
+        if first_event_ms.is_some() {
+            ranked.extend([
+                (Tier::Proven.first(), vec![self.at(hold(Some(LAG_MS)), 0, self.run_ms)]),
+                (Tier::Delays.first(), vec![self.at(batch, 0, self.run_ms)]),
+                (Tier::Delays.first(), vec![self.at(hold(None), event_ms, self.run_ms)]),
+                (Tier::Delays.first(), vec![broken.clone()]),
+            ]);
+        }
+        // An API server answers watches from its own cache, which no compaction touches.
+        if self.api_servers == 0 {
+            let compact = self.at(Action::Compact { writes: 1 }, event_ms + SHORT_MS / 2, DOWN_MS);
+            ranked.push((Tier::Losses.first(), vec![broken, Fault { on: On::AnyMember, ..compact }]));
+        }
+        ranked
+    }
+
+    fn at_write(&self, write: &WritePlace) -> Ranked {
+        let fault = |action, moment, duration_ms| vec![self.when(action, self.trigger(moment, write), 0, duration_ms)];
+        let lose_answer = Action::LoseAnswer { key: Some(write.key.clone()) };
+        // The moment after a write is much like the moment before the next one, so the last two faults nearly repeat
+        // others. They wait for the next round, and share its first tier, whose faults are repetitions too.
+        let repetition = Tier::Proven.in_round(write.round + 1);
+        vec![
+            (Tier::Proven.in_round(write.round), fault(Action::Kill, Moment::After, DOWN_MS)),
+            (Tier::Losses.in_round(write.round), fault(lose_answer, Moment::Before, LOST_MS)),
+            (Tier::Delays.in_round(write.round), fault(Action::Pause, Moment::Before, self.long_ms())),
+            (repetition, fault(Action::Pause, Moment::After, self.long_ms())),
+            (repetition, fault(Action::Kill, Moment::Before, DOWN_MS)),
+        ]
+    }
+
+    /// Returns the faults that need no particular write or watch. Each costs the program its store or its lease.
+    fn at_any_time(&self, first_call_ms: u64) -> Ranked {
+        let at_ms = first_call_ms + SHORT_MS;
+        let long = |action| self.at(action, at_ms, self.long_ms());
+        let outage = match self.api_servers {
+            0 => Fault { on: On::AllMembers, ..long(Action::Kill) },
+            _ => Fault { on: On::named(API_SERVER), ..self.at(Action::Kill, at_ms, DOWN_MS) },
+        };
+        let mut all = vec![vec![outage], vec![long(Action::Partition { is_total: true })], vec![long(Action::Pause)]];
+        if self.places.first_renewal_ms.is_some() {
+            // A program that has lost its lease usually writes its keys again, and that write may fail as well.
+            let any_write = WritePlace { verb: Verb::Write, key: String::new(), count: 1, round: 0, at_ms };
+            let trigger = self.trigger(Moment::Before, &any_write);
+            let next_write = self.when(Action::LoseAnswer { key: None }, trigger, at_ms, LOST_MS);
+            all.extend([vec![long(Action::ExpireLease)], vec![long(Action::ExpireLease), next_write]]);
+        }
+        all.into_iter().map(|faults| (Tier::Losses.first(), faults)).collect()
+    }
+
+    /// Returns pairs of faults: one API server stops learning of changes at a write, and the program is killed after a
+    /// later write. If it restarts on that server, it sees the past again.
+    fn stale_servers(&self) -> Vec<Faults> {
+        let writes = &self.places.writes;
+        let servers = (1..=self.api_servers).filter(|_| self.api_servers > 1);
+        let pairs = writes.iter().flat_map(|first| writes.iter().map(move |later| (first, later)));
+        let pairs = pairs.filter(|(first, later)| first.at_ms + LEAD_MS < later.at_ms);
+        let faults = |server, first: &WritePlace, later: &WritePlace| {
+            let hold = Action::HoldWatch { key: None, lag_ms: None };
+            let stale = self.when(hold, self.trigger(Moment::Before, first), 0, self.run_ms);
+            let stale = Fault { on: On::named(&format!("{API_SERVER}-{server}")), ..stale };
+            Faults(vec![stale, self.when(Action::Kill, self.trigger(Moment::After, later), 0, DOWN_MS)])
+        };
+        servers.flat_map(|server| pairs.clone().map(move |(first, later)| faults(server, first, later))).collect()
+    }
+}

@@ -1,0 +1,133 @@
+//! Runs a scenario twice without faults, and keeps what a search and a comparison need of these runs.
+use std::{
+    collections::BTreeSet,
+    env,
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::Path,
+};
+
+use detcd_history::{Ending, Event, ProgramEvent, Remark, Stamped};
+use detcd_oracle::checkers::Verdict;
+use detcd_sim_core::{monitor::watchdog::Abort, scenario::Scenario};
+use serde::{Deserialize, Serialize};
+use toml::Table;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    PROGRAMS,
+    oracle::{Outcome, Places, Reference},
+};
+
+/// The environment variable that names a folder in which the processes of one command share their surveys.
+pub const CACHE: &str = "DETCD_SURVEYS";
+/// The seeds of the two runs. In a search, both stand for a run without faults.
+const SEEDS: [u64; 2] = [0, 1_000_000];
+/// The second run's wall clock is later by a day, an hour, a minute and a second, so that its timestamps differ.
+const LATER_S: u64 = 90_061;
+/// These fields of a scenario make no difference to a run without faults.
+const UNUSED: [&str; 6] = ["claim", "found", "faults", "expect", "search", "compare"];
+
+/// Runs a scenario with a seed.
+pub type Runner<'a> = &'a dyn Fn(&Scenario, u64) -> CalmRun;
+
+/// What a survey needs of the results of a run without faults.
+#[derive(Default)]
+pub struct CalmRun {
+    pub history: Vec<Stamped>,
+    pub checkers: Vec<(&'static str, Verdict)>,
+    pub abort: Option<Abort>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Survey {
+    pub reference: Reference,
+    pub places: Places,
+    /// The programs of which a machine has been the leader.
+    pub with_leader: BTreeSet<String>,
+}
+
+impl Survey {
+    /// # Errors
+    /// Fails if a run without faults does not hold.
+    pub fn of(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
+        let Some(folder) = env::var_os(CACHE) else { return Survey::make(scenario, run) };
+        // The cache only saves time, so a survey is made anew if the cache cannot be used.
+        Survey::cached(scenario, run, folder.as_ref()).unwrap_or_else(|_| Survey::make(scenario, run))
+    }
+
+    fn cached(scenario: &Scenario, run: Runner, folder: &Path) -> io::Result<Result<Survey, String>> {
+        let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
+        table.retain(|name, _| !UNUSED.contains(&name));
+        let hash = xxh3_64(format!("{table}{}", scenario.programs.folder().display()).as_bytes());
+        fs::create_dir_all(folder)?;
+        let mut file =
+            File::options().create(true).read(true).append(true).open(folder.join(format!("{hash:016x}")))?;
+        // Other processes wait here while the first one makes the survey.
+        file.lock()?;
+        let mut text = String::new();
+        if file.read_to_string(&mut text)? > 0 {
+            return Ok(serde_json::from_str(&text)?);
+        }
+        let survey = Survey::make(scenario, run);
+        let _ = file.write_all(&serde_json::to_vec(&survey)?); // A file that is cut off fails to parse.
+        Ok(survey)
+    }
+
+    fn make(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
+        let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
+        calm.programs.compare = None;
+        let machines = calm.programs.tested_machines();
+        let mut with_leader = BTreeSet::new();
+        let mut observe = |seed| {
+            let run = run(&calm, seed);
+            with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
+            let date =
+                if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
+            calm.clock.epoch_s += LATER_S;
+            match trouble(&run).or_else(|| crash_loop(&run, &calm)) {
+                Some(why) => Err(format!("the run without faults with seed {seed}{date} does not hold: {why}")),
+                None => Ok((Outcome::of(&run.history, &machines), Places::of(&run.history, &machines, calm.run_ms))),
+            }
+        };
+        let (first, mut places) = observe(SEEDS[0])?;
+        let (second, other_places) = observe(SEEDS[1])?;
+        places.keep_common(&other_places);
+        Ok(Survey { reference: Reference([first, second]), places, with_leader })
+    }
+}
+
+fn leaders(run: &CalmRun) -> impl Iterator<Item = &str> {
+    run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Note { program, text: Remark::Leads } => Some(&**program),
+        _ => None,
+    })
+}
+
+/// Returns the reason why a run has failed or has not come to its end.
+fn trouble(run: &CalmRun) -> Option<String> {
+    let violated = run.checkers.iter().find(|(_, verdict)| matches!(verdict, Verdict::Violated(_)));
+    let aborted = run.abort.as_ref().map(|abort| abort.text.clone());
+    let undecided = run.checkers.iter().find_map(|(checker, verdict)| match verdict {
+        Verdict::Undecided { why } if *checker == PROGRAMS => Some(why.clone()),
+        _ => None,
+    });
+    aborted.or(undecided).or(violated.map(|(checker, _)| format!("{checker} is violated")))
+}
+
+/// Kubernetes restarts a program that exits with an error, so that fails no run. But without faults it must not happen
+/// again and again.
+fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
+    const CRASHES_MAX: usize = 2;
+    let mut machines = scenario.programs.kubernetes.iter().flat_map(|_| scenario.programs.machines().into_keys());
+    machines.find_map(|machine| {
+        let is_crash = |event: &Event| match event {
+            Event::Program { program, what: ProgramEvent::Ended { how } } => {
+                **program == machine && *how != Ending::Succeeded
+            }
+            _ => false,
+        };
+        let crashes = run.history.iter().filter(|stamped| is_crash(&stamped.event)).count();
+        (crashes > CRASHES_MAX).then(|| format!("{machine} exits with an error {crashes} times"))
+    })
+}

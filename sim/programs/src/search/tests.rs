@@ -1,0 +1,258 @@
+//! Tests the search with places and histories that are made by hand, so that no guest runs.
+use detcd_history::{Ending, Event, FileOperation, Nanos, ProgramEvent, Remark, Stamped};
+use detcd_oracle::checkers::{Verdict, Violation};
+use detcd_sim_core::monitor::{
+    trigger::Verb,
+    watchdog::{Abort, AbortKind},
+};
+
+use super::*;
+use crate::{
+    PROGRAMS,
+    oracle::{FilePlace, Places, ProgramPlaces, WatchPlace, WritePlace},
+};
+
+const CLIENT: &str = "run_ms = 20_000\nprograms = [{ name = 'worker', command = ['worker'] }]";
+const STORE: &str =
+    "run_ms = 10_000\ncluster.nodes = 0\nprograms = [{ name = 'db', command = ['db'], count = 3, leader = 'leads' }]";
+const TWO_API_SERVERS: &str = "kubernetes.api_servers = 2";
+
+const CLIENT_LIST: [&str; 20] = [
+    r#"hold_watch on worker at 0.0 s, for 20.0 s, key = "jobs/", lag_ms = 2000"#,
+    "kill on worker after write to jobs/, for 1.0 s",
+    "break_watch on worker at 2.8 s, for 3.0 s, key = \"jobs/\"; and compact on any at 4.3 s, for 1.0 s, writes = 1",
+    r#"lose_answer on worker before write to jobs/, for 0.1 s, key = "jobs/""#,
+    "kill on all at 5.5 s, for 7.0 s, keep_quorum = false",
+    r#"partition on worker at 5.5 s, for 7.0 s, links = "all""#,
+    "pause on worker at 5.5 s, for 7.0 s",
+    "expire_lease on worker at 5.5 s, for 7.0 s",
+    "expire_lease on worker at 5.5 s, for 7.0 s; and lose_answer on worker before write, from 5.5 s on, for 0.1 s",
+    r#"batch_watch on worker at 0.0 s, for 20.0 s, key = "jobs/", period_ms = 3000"#,
+    r#"hold_watch on worker at 2.8 s, for 17.2 s, key = "jobs/""#,
+    r#"break_watch on worker at 2.8 s, for 3.0 s, key = "jobs/""#,
+    "pause on worker before write to jobs/, for 7.0 s",
+    "pause on worker after write to jobs/, for 7.0 s",
+    "kill on worker before write to jobs/, for 1.0 s",
+    "kill on worker after delete 2 of jobs/, for 1.0 s",
+    r#"lose_answer on worker before delete 2 of jobs/, for 0.1 s, key = "jobs/""#,
+    "pause on worker before delete 2 of jobs/, for 7.0 s",
+    "pause on worker after delete 2 of jobs/, for 7.0 s",
+    "kill on worker before delete 2 of jobs/, for 1.0 s",
+];
+
+fn parse(text: &str) -> Scenario {
+    Scenario::parse("x.toml", text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Makes a scenario from these parts, in which `search` has the fields of the table `[search]`.
+fn scenario(parts: &[&str], search: &str) -> Scenario {
+    parse(&format!("claim = 'It holds.'\n{}\n[search]\n{search}", parts.join("\n")))
+}
+
+fn places() -> Places {
+    let write = |verb, count, round, at_ms| WritePlace { verb, key: "jobs/".into(), count, round, at_ms };
+    let worker = ProgramPlaces {
+        first_call_ms: Some(2_500),
+        writes: vec![write(Verb::Write, 1, 0, 3_000), write(Verb::Delete, 2, 1, 4_000)],
+        watches: vec![WatchPlace { key: "jobs/".into(), opened_ms: 2_600, first_event_ms: Some(3_000) }],
+        first_renewal_ms: Some(3_500),
+        ttl_s: 2,
+        ..ProgramPlaces::default()
+    };
+    let file = |operation, times_ms| FilePlace { operation, path: "wal/*".into(), times_ms };
+    let files = vec![
+        file(FileOperation::Write, vec![100, 4_000]),
+        file(FileOperation::Sync, vec![110, 120, 130, 140, 3_000, 5_000, 7_000]),
+    ];
+    let db = ProgramPlaces { files, listening_ms: Some(200), ..ProgramPlaces::default() };
+    Places([("worker".to_owned(), worker), ("db".to_owned(), db)].into())
+}
+
+fn list(scenario: &Scenario) -> Vec<String> {
+    faults::list(scenario, &places()).iter().map(Faults::to_string).collect()
+}
+
+fn searched(scenario: &Scenario, seed: u64) -> Searched {
+    let reference = Reference(Default::default());
+    choose_by(scenario, Survey { reference, places: places(), with_leader: ["db".to_owned()].into() }, seed)
+}
+
+fn mixture(scenario: &Scenario, seed: u64) -> Vec<String> {
+    let list = faults::list(scenario, &places());
+    let Faults(mixture) = faults::mixture(scenario, &places(), &list, Seed(seed).child("mixture", 0));
+    mixture.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn the_faults_of_a_client_are_listed_by_round_and_then_by_tier() {
+    assert_eq!(list(&scenario(&[CLIENT], "")), CLIENT_LIST);
+}
+
+#[test]
+fn a_store_is_hit_while_it_serves_then_while_it_starts_and_then_while_it_recovers() {
+    let mut expected = Vec::from(
+        [
+            "power_loss on db/leader before fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/leader after fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/all before fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/all after fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/leader after write_file of wal/*, from 3.8 s on, for 0.5 s",
+            "power_loss on db/all after write_file of wal/*, from 3.8 s on, for 0.5 s",
+            "power_loss on db/leader at 5.0 s, for 3.0 s",
+            "kill on db/leader at 5.0 s, for 3.0 s",
+            "pause on db/leader at 5.0 s, for 3.0 s",
+            "partition on db/leader at 5.0 s, for 3.0 s",
+            "power_loss on db/all at 5.0 s, for 3.0 s",
+            "kill on db/all at 5.0 s, for 3.0 s",
+            "pause on db/all at 5.0 s, for 3.0 s",
+            "partition on db/all at 5.0 s, for 3.0 s",
+            "power_loss on db after write_file of wal/*, for 0.5 s",
+            "power_loss on db before fsync of wal/*, for 0.5 s",
+            "power_loss on db before fsync 2 of wal/*, for 0.5 s",
+        ]
+        .map(String::from),
+    );
+    for trigger in ["before fsync", "before fsync 2", "before fsync 3", "before fsync 4", "after write_file"] {
+        let first = "power_loss on db-1 at 5.0 s, for 0.5 s";
+        expected.push(format!("{first}; and power_loss on db-1 {trigger}, from 5.0 s on, for 0.5 s"));
+    }
+    assert_eq!(list(&scenario(&[STORE], "")), expected);
+}
+
+#[test]
+fn a_skipped_kind_takes_its_companions_out_of_the_list() {
+    let scenario = scenario(&[CLIENT], "skip = ['kill', 'pause', 'compact', 'lose_answer']");
+    assert_eq!(list(&scenario), [0, 5, 7, 9, 10, 11].map(|index| CLIENT_LIST[index]));
+}
+
+#[test]
+fn each_kind_is_skipped_by_its_own_name() {
+    for parts in [CLIENT, STORE] {
+        let all = faults::list(&scenario(&[parts], ""), &places());
+        for entry in all.iter().flat_map(|faults| faults.entries(20_000)) {
+            let kind = entry.fault.kind();
+            let others = all.iter().map(Faults::to_string).filter(|line| !line.contains(&format!("{kind} on ")));
+            assert_eq!(list(&scenario(&[parts], &format!("skip = ['{kind}']"))), Vec::from_iter(others));
+        }
+    }
+}
+
+#[test]
+fn no_fault_begins_after_the_phase_of_faults() {
+    let scenario = scenario(&[&CLIENT.replace("20_000", "4_000")], "");
+    let list = list(&scenario);
+    assert_eq!(list.len(), 14, "the compaction at 4.3 s and the five items at 5.5 s are left out");
+    assert!(list.contains(&r#"break_watch on worker at 2.8 s, for 1.2 s, key = "jobs/""#.to_owned()));
+}
+
+#[test]
+fn the_last_six_digits_of_a_seed_choose_the_faults() {
+    let scenario = scenario(&[CLIENT], "");
+    let chosen = |seed| {
+        let Searched { scenario, choice, .. } = searched(&scenario, seed);
+        let names: Vec<_> = scenario.faults.into_iter().map(|entry| entry.name).collect();
+        assert_eq!(choice, Some(Choice { position: seed % 1_000_000, faults: 20 }));
+        names.join(" ")
+    };
+    assert_eq!([0, 1, 3, 20].map(chosen), ["", "hold_watch", "break_watch compact", "kill"]);
+    assert_eq!([7_000_000, 7_000_001].map(chosen), ["", "hold_watch"]);
+    assert_eq!([21, 22].map(chosen), ["pause pause-2", "pause kill kill-2"]);
+}
+
+#[test]
+fn a_mixture_has_two_or_three_items_of_the_list() {
+    let scenario = scenario(&[CLIENT], "");
+    assert_eq!(mixture(&scenario, 24), [CLIENT_LIST[9], CLIENT_LIST[3]]);
+    assert_eq!(mixture(&scenario, 25), [CLIENT_LIST[0], CLIENT_LIST[10], CLIENT_LIST[19]]);
+}
+
+#[test]
+fn a_mixture_may_restart_a_program_on_an_api_server_that_is_behind() {
+    let expected = [
+        r#"hold_watch on apiserver-2 before write to jobs/, for 20.0 s, by = "worker""#,
+        "kill on worker after delete 2 of jobs/, for 1.0 s",
+    ];
+    assert_eq!(mixture(&scenario(&[CLIENT, TWO_API_SERVERS], ""), 100), expected);
+}
+
+#[test]
+fn a_store_gets_a_series_with_one_fault_in_each_interval() {
+    let series = [
+        "power_loss on db before fsync of wal/*, from 1.6 s on, for 0.5 s",
+        "power_loss on db/all after write_file 2 of wal/*, from 3.9 s on, for 0.5 s",
+        "power_loss on db/leader at 5.7 s, for 2.3 s",
+        "pause on db at 7.2 s, for 1.9 s",
+        "power_loss on db/all at 9.2 s, for 0.8 s",
+    ];
+    assert_eq!(mixture(&scenario(&[STORE], ""), 100), series);
+    assert_eq!(mixture(&scenario(&[STORE], "skip = ['power_loss']"), 100), [series[3]]);
+}
+
+/// A repro file is made from the text. The seeds cover each list, and go on with mixtures.
+#[test]
+fn the_text_of_a_searched_scenario_reads_back_as_the_same_scenario() {
+    let with_own_tables = "compare.ignore = ['tmp/']\nexpect.acknowledged_min = 5";
+    let store_with_members = STORE.replace("cluster.nodes = 0", "");
+    let all: [&[&str]; 5] =
+        [&[CLIENT], &[CLIENT, with_own_tables], &[CLIENT, TWO_API_SERVERS], &[STORE], &[&store_with_members]];
+    for parts in all {
+        let scenario = scenario(parts, "");
+        let typed = (0..60).map(|seed| searched(&scenario, seed).scenario).chain([with_faults(&scenario, None)]);
+        for typed in typed {
+            assert_eq!(format!("{typed:?}"), format!("{:?}", parse(&typed.text)));
+        }
+    }
+}
+
+fn calm_run(events: &[Event]) -> CalmRun {
+    let stamped = |(sequence, event): (u64, &Event)| Stamped { at: Nanos(sequence), sequence, event: event.clone() };
+    CalmRun { history: (0..).zip(events).map(stamped).collect(), ..CalmRun::default() }
+}
+
+/// Returns the reason why the search cannot work after runs like this one.
+fn failure(scenario: &Scenario, run: impl Fn() -> CalmRun) -> Option<String> {
+    choose(scenario, 1, &|_, _| run()).expect("the scenario has a search").failure
+}
+
+#[test]
+fn an_operator_may_crash_only_twice_without_faults() {
+    let scenario = scenario(&[CLIENT, TWO_API_SERVERS], "");
+    let failure_after = |how: Ending, times| {
+        let life = [ProgramEvent::Started, ProgramEvent::Ended { how }];
+        let life = life.map(|what| Event::Program { program: "worker".into(), what });
+        failure(&scenario, || calm_run(&vec![life.clone(); times].concat())).expect("the program makes no call")
+    };
+    let crash = |status: &str| Ending::Failed { status: status.into() };
+    let looping = "the run without faults with seed 0 does not hold: worker exits with an error 3 times";
+    assert_eq!(failure_after(crash("exit code 1"), 3), looping);
+    assert_eq!(failure_after(crash("words that end with 0"), 3), looping);
+    assert_eq!(failure_after(crash("exit code 1"), 2), NO_PLACES);
+    assert_eq!(failure_after(Ending::Succeeded, 3), NO_PLACES);
+}
+
+#[test]
+fn only_the_pattern_of_a_program_finds_its_leader() {
+    let scenario = scenario(&[STORE], "");
+    let failure_after = |text| {
+        let listens = Event::Program { program: "db-2".into(), what: ProgramEvent::Listening { port: 80 } };
+        let events = [listens, Event::Note { program: "db-2".into(), text }];
+        failure(&scenario, || calm_run(&events))
+    };
+    assert_eq!(failure_after(Remark::Leads), None);
+    let why = failure_after(Remark::Leads.to_string().into()).expect("the same words in a note do not count");
+    assert!(why.starts_with("without faults, the pattern `leader` of db finds no leader."), "{why}");
+}
+
+#[test]
+fn a_search_needs_runs_without_faults_that_hold() {
+    let scenario = scenario(&[CLIENT], "");
+    let expected = |why| Some(format!("the run without faults with seed 0 does not hold: {why}"));
+    let abort = Abort { kind: AbortKind::Program, text: "worker panics".into() };
+    let aborted = || CalmRun { abort: Some(abort.clone()), ..CalmRun::default() };
+    assert_eq!(failure(&scenario, aborted), expected("worker panics"));
+    let judged = |checker, verdict| CalmRun { checkers: vec![(checker, verdict)], ..CalmRun::default() };
+    let violated = || judged("watch", Verdict::Violated(Violation::new("n1", "an event", "none")));
+    assert_eq!(failure(&scenario, violated), expected("watch is violated"));
+    let undecided = || judged(PROGRAMS, Verdict::Undecided { why: "worker stalls".into() });
+    assert_eq!(failure(&scenario, undecided), expected("worker stalls"));
+}
