@@ -3,4 +3,6 @@
 mod daemon;
 mod etcd;
 mod sim;
+#[cfg(quick)]
+mod threads;
 mod tidy;

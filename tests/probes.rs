@@ -2,8 +2,8 @@
 //!
 //! A `cfg` is set for each tool or feature that this machine lacks. Tests use it as in
 //! `#[cfg_attr(no_curl, ignore = "...")]`. The `cfg` named `quick` leaves out the tests that take long or need etcd. It
-//! is set unless `DETCD_ALL_TESTS` is `true`, as under `cargo xtask test`. No `cfg` is set if `CI` is `true`: there a
-//! test that cannot run fails.
+//! is set unless `DETCD_ALL_TESTS` is `true`, as under `cargo xtask test`. If `CI` is `true`, no other `cfg` is set, so
+//! that a test fails if it cannot run.
 use std::{
     env,
     fs::File,
@@ -24,6 +24,11 @@ const SCRIPTS: [(&str, &str); 8] = [
 
 pub fn set_cfgs() {
     println!("cargo::rerun-if-env-changed=CI");
+    println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
+    println!("cargo::rustc-check-cfg=cfg(quick)");
+    if env::var("DETCD_ALL_TESTS").as_deref() != Ok("true") {
+        println!("cargo::rustc-cfg=quick");
+    }
     let is_ci = env::var("CI").as_deref() == Ok("true");
     let set_unless = |cfg: &str, is_there: &dyn Fn() -> bool| {
         println!("cargo::rustc-check-cfg=cfg({cfg})");
@@ -31,18 +36,10 @@ pub fn set_cfgs() {
             println!("cargo::rustc-cfg={cfg}");
         }
     };
-    set_unless("quick", &wants_all_tests);
     set_unless("no_ptrace", &may_change_memory_of_child);
     for (cfg, script) in SCRIPTS {
         set_unless(cfg, &|| Command::new("sh").args(["-c", script]).output().is_ok_and(|ran| ran.status.success()));
     }
-}
-
-/// Returns whether `DETCD_ALL_TESTS` is `true`, and tells cargo to rebuild when the variable changes. This function is
-/// not called in CI, so all CI steps share one build of the tests, whether or not they set the variable.
-fn wants_all_tests() -> bool {
-    println!("cargo::rerun-if-env-changed=DETCD_ALL_TESTS");
-    env::var("DETCD_ALL_TESTS").as_deref() == Ok("true")
 }
 
 fn may_change_memory_of_child() -> bool {

@@ -8,8 +8,8 @@ const LOSES_ALL: &str = "kind = 'power_loss'\non = 'a'\ntorn = false";
 const LOST_ELEMENT: &str = "expected every acknowledged element";
 
 #[test]
-#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
-fn a_search_finds_each_known_mistake_and_the_fixed_forms_hold() {
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
+fn a_search_finds_each_known_mistake() {
     for (mistaken, symptom) in [
         ("replace no-sync", LOST_ELEMENT),
         ("replace no-sync-of-directory", LOST_ELEMENT),
@@ -19,6 +19,11 @@ fn a_search_finds_each_known_mistake_and_the_fixed_forms_hold() {
     ] {
         sweep(&store(mistaken, "[search]"), "1..30").expect(1, &[symptom]);
     }
+}
+
+#[test]
+#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
+fn the_fixed_forms_of_the_known_mistakes_hold_in_a_search() {
     for design in ["replace", "log", "map", "dsync"] {
         sweep(&store(design, "[search]"), "1..30").expect(0, &["data that was not synced, in"]);
     }

@@ -102,7 +102,11 @@ fn check_all(config: &CheckerConfig, history: &[Stamped]) -> Vec<(&'static str, 
 
 /// The verdict of one checker.
 fn check(checker: &str, history: &[Stamped]) -> Verdict {
-    let mut checkers = Checkers::new(all(&CONFIG).into_iter().filter(|(name, _)| *name == checker).collect());
+    check_with(&CONFIG, checker, history)
+}
+
+fn check_with(config: &CheckerConfig, checker: &str, history: &[Stamped]) -> Verdict {
+    let mut checkers = Checkers::new(all(config).into_iter().filter(|(name, _)| *name == checker).collect());
     history.iter().for_each(|event| checkers.observe(event));
     checkers.finish().pop().expect("every run has this checker").1
 }

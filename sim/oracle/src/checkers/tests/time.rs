@@ -283,10 +283,8 @@ fn latency_is_not_checked_while_no_quorum_is_healthy() {
 fn one_failed_call_too_many_breaks_failed_calls() {
     let mut history = super::correct(1);
     let holds = |allowed: u64, events: &[Stamped]| {
-        let verdicts = check_all(&CheckerConfig { failed_calls_max: Some(allowed), ..CONFIG }, events);
-        let verdict =
-            verdicts.into_iter().find(|(checker, _)| *checker == "failed_calls").expect("calls are bounded").1;
-        matches!(verdict, Verdict::Holds { .. })
+        let config = CheckerConfig { failed_calls_max: Some(allowed), ..CONFIG };
+        matches!(super::check_with(&config, "failed_calls", events), Verdict::Holds { .. })
     };
     let failed = (0..1_000).find(|allowed| holds(*allowed, &history.events)).expect("few calls fail");
     let answered: Vec<_> = history.done().into_iter().map(|done| (done.at, done.op, done.request.writes())).collect();
