@@ -52,10 +52,18 @@ const CHANGES: &[Task] = &[
     Task {
         name: "ci",
         script: ".ci/run",
-        summary: "Checks everything that a change must pass",
-        takes: "40 to 60 min",
+        summary: "Runs the quick tests, the linters, every scenario, and a share of the long checks",
+        takes: "up to 40 min",
         programs: &["git", "go", "python3", "npm"],
-        also_needs: &["root for missing packages"],
+        also_needs: &["micromamba", "root for missing packages"],
+    },
+    Task {
+        name: "everything",
+        script: "xtask/scripts/everything",
+        summary: "Does the same with all of the long checks",
+        takes: "about 75 min",
+        programs: &["git", "go", "python3", "npm"],
+        also_needs: &["micromamba", "root for missing packages"],
     },
     Task {
         name: "test",
@@ -322,8 +330,9 @@ mod tests {
 
     use super::*;
 
-    /// Scripts, or folders of scripts, that are not tasks because only another script, a test or dpkg starts them.
-    const PARTS: [&str; 14] = [
+    /// Scripts, or folders of scripts, that are not tasks because only a script, a test, cargo or dpkg starts them.
+    const PARTS: [&str; 15] = [
+        ".ci/rustc",
         "deploy/debian",
         "deploy/image-files",
         "examples/python",

@@ -38,7 +38,7 @@ fn help_describes_each_task_and_starts_none() {
 
 #[test]
 fn a_mistyped_task_gets_the_names_of_all() {
-    assert_error(without_programs(&["tset"]), 64, "there is no task 'tset'; use --help, or one of ci, test, ");
+    assert_error(without_programs(&["tset"]), 64, "there is no task 'tset'; use --help, or one of ci, everything, ");
 }
 
 #[test]
