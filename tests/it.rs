@@ -3,6 +3,6 @@
 mod daemon;
 mod etcd;
 mod sim;
-#[cfg(quick)]
+#[cfg(all(quick, target_os = "linux"))]
 mod threads;
 mod tidy;

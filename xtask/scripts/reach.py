@@ -12,7 +12,7 @@ from typing import NamedTuple
 CODE_REGION = 0
 # A side of a condition is rare if the swarm takes it fewer times than this.
 RARE_BELOW = 10
-COUNTED = re.compile(r"node/((core/)?src/(?!test_driver/)|proto/src/wire\.rs)")
+COUNTED = re.compile(r"node/((core/)?src/(?!replica/test_driver/)|proto/src/wire\.rs)")
 
 
 class Region(NamedTuple):

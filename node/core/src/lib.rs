@@ -7,8 +7,7 @@
 //! - The same inputs in the same order give the same outputs, byte for byte.
 //! - There is no async code, no I/O, no clock and no randomness here. `Cargo.toml` and `clippy.toml` enforce it.
 //! - Modules form layers, and none imports from a later one: the basic types (`image`, `types`, `limits`, `error`,
-//!   `event`); `format`, `mvcc`, `lease`, `watch`; `state_machine`; `consensus`; `long_work`; `replica`; `flight`,
-//!   `test_driver`.
+//!   `event`); `format`, `mvcc`, `lease`, `watch`; `state_machine`; `consensus`; `long_work`; `replica`; `flight`.
 pub mod consensus;
 pub mod error;
 pub mod event;
@@ -21,7 +20,6 @@ pub mod long_work;
 pub mod mvcc;
 pub mod replica;
 pub mod state_machine;
-pub mod test_driver;
 pub mod types;
 pub mod watch;
 

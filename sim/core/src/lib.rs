@@ -1,4 +1,4 @@
-//! What all parts of the simulator share: scenarios, faults, clients, and the record of a run.
+//! What every simulated run needs: scenarios, faults, clients, and the record of the run.
 //!
 //! It joins the simulated machines of `detcd-world` with the checkers of `detcd-oracle`. `detcd-programs` and
 //! `detcd-selftest` are built on it, and `detcd-engine` puts all three together. Each module may use the ones listed

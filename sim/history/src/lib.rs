@@ -14,7 +14,6 @@ mod machines;
 mod maintenance;
 pub mod node;
 pub mod outcome;
-mod phrases;
 mod program;
 mod request;
 mod tables;
@@ -32,8 +31,7 @@ pub use self::{
     keys::{Keys, NO_END},
     machines::{ExitKind, Host, NodeNumber, Peer},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
-    phrases::{Ending, FileOperation, Remark},
-    program::{Access, OperationPhase, ProgramEvent},
+    program::{Access, Ending, FileOperation, OperationPhase, ProgramEvent, Remark},
     request::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
         TimeToLive, Txn,

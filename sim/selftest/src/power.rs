@@ -67,9 +67,9 @@ pub fn measure(bug: InjectedBug, seeds: u64, run: &Run) -> Result<Row, String> {
 
 fn first_found(scenario: &'static str, bug: InjectedBug, seeds: u64, run: &Run) -> Result<Option<Found>, String> {
     let began = Instant::now();
-    for runs in 1..=seeds {
-        if let Some(by) = run(scenario, runs, bug)? {
-            return Ok(Some(Found { scenario, runs, seconds: began.elapsed().as_secs_f64(), by }));
+    for seed in 1..=seeds {
+        if let Some(by) = run(scenario, seed, bug)? {
+            return Ok(Some(Found { scenario, runs: seed, seconds: began.elapsed().as_secs_f64(), by }));
         }
     }
     Ok(None)

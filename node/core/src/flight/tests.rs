@@ -2,8 +2,10 @@ use super::*;
 use crate::{
     image::Mask,
     limits::{self, Limits},
-    replica::{Config, Output, bootstrap_log},
-    test_driver::{config, initial_member, proposal_of, put},
+    replica::{
+        Config, Output, bootstrap_log,
+        test_driver::{config, initial_member, proposal_of, put},
+    },
     types::Millis,
 };
 

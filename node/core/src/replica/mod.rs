@@ -17,11 +17,11 @@ mod invariants;
 mod io;
 mod leases;
 mod long_commands;
-mod members_at_start;
 mod proposals;
 mod reads;
 mod shutdown;
 mod start;
+pub mod test_driver;
 mod transfers;
 
 use std::collections::VecDeque;
@@ -31,7 +31,7 @@ use raft::eraftpb::Entry;
 pub use self::{
     apply::apply_recovered,
     io::{Answer, Halt, Input, LeaseRequest, Output, Peers, Proposal, Status, Work},
-    members_at_start::{LogStart, MembersError, SnapshotFileError},
+    start::members::{LogStart, MembersError, SnapshotFileError},
     start::{Config, Recovered, bootstrap_log},
 };
 use self::{

@@ -3,8 +3,7 @@ use bytes::Bytes;
 use detcd_core::{
     event::NodeEvent,
     format::wal::{HardState, Metadata, Reader, Record, Writer},
-    replica::{Config, Input, Output, Recovered, Replica},
-    test_driver::config,
+    replica::{Config, Input, Output, Recovered, Replica, test_driver::config},
     types::{Index, Term},
 };
 use raft::eraftpb::Entry;

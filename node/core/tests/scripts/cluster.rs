@@ -5,9 +5,11 @@ use detcd_core::{
     consensus::Message,
     limits::{self, Limits},
     proto::raftpb,
-    replica::{Config, Input, LongCommand, Output, Replica, Snapshot, bootstrap_log},
+    replica::{
+        Config, Input, LongCommand, Output, Replica, Snapshot, bootstrap_log,
+        test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, initial_member, proposal_of},
+    },
     state_machine::{command::Command, membership::ConfChange},
-    test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, initial_member, proposal_of},
     types::{Index, MemberId, Millis, StreamId, Term, Ticket},
     watch,
 };

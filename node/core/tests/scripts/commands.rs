@@ -35,11 +35,11 @@ use bytes::Bytes;
 use detcd_core::{
     limits,
     mvcc::{KeyRange, RangeEnd},
+    replica::test_driver::{initial_member, put},
     state_machine::{
         command::{Command, Delete},
         membership::{ConfChange, Member},
     },
-    test_driver::{initial_member, put},
     types::{MemberId, Revision, WatchId},
     watch::{Create, Filter, Request},
 };

@@ -24,8 +24,8 @@ use detcd_core::{
     limits,
     mvcc::RangeOptions,
     proto::raftpb,
+    replica::test_driver::put,
     state_machine::command::{Command, Range},
-    test_driver::put,
     types::Index,
 };
 

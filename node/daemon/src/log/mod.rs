@@ -183,7 +183,7 @@ mod tests {
     use super::utc;
 
     #[test]
-    fn days_are_converted_to_dates() {
+    fn a_time_is_shown_in_utc_and_cut_to_microseconds() {
         let text = |days: u64, nanos| format!("{:.6}", utc(UNIX_EPOCH + Duration::new(days * 86_400, nanos)));
         assert_eq!(text(0, 0), "1970-01-01T00:00:00.000000");
         assert_eq!(text(11_016, 7_000), "2000-02-29T00:00:00.000007");

@@ -27,6 +27,7 @@ pub enum What<'a> {
 /// Returns the symptoms of a run, in the order of time. Among symptoms of the same event, the most convincing comes
 /// first.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
+    // A stall is no symptom, because it only leaves the run undecided.
     let abort = run.abort.iter().filter(|abort| abort.kind != AbortKind::Stall);
     let abort = abort.map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
     let violations = run.checkers.iter().filter_map(|(name, verdict)| match verdict {
@@ -71,8 +72,9 @@ fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
 }
 
 impl Symptom<'_> {
-    /// Ranks the symptom, and a lower rank is more convincing. A panic comes first, then the checkers in their order. A
-    /// process that exits by itself comes last, because it has often only noticed what a checker saw earlier.
+    /// Ranks the symptom, and a lower rank is more convincing. Most aborts come first, then the checkers in their
+    /// order. An exit, a broken contract and an incomplete change of the membership come last, because they often only
+    /// follow from what a checker saw earlier.
     pub(crate) fn rank(&self, run: &Run) -> usize {
         match self.what {
             What::Abort(Abort { kind: AbortKind::Exit | AbortKind::Incomplete | AbortKind::Contract, .. }) => {

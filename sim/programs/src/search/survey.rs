@@ -48,6 +48,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Makes the survey, or reads it from the folder that [`CACHE`] names.
+    ///
     /// # Errors
     /// Fails if a run without faults does not hold.
     pub fn of(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
@@ -115,8 +117,8 @@ fn trouble(run: &CalmRun) -> Option<String> {
     aborted.or(undecided).or(violated.map(|(checker, _)| format!("{checker} is violated")))
 }
 
-/// Kubernetes restarts a program that exits with an error, so that fails no run. But without faults it must not happen
-/// again and again.
+/// Returns the reason if a program keeps crashing. Kubernetes restarts a program that exits with an error, so such an
+/// exit fails no run. But without faults it must not happen again and again.
 fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
     const CRASHES_MAX: usize = 2;
     let mut machines = scenario.programs.kubernetes.iter().flat_map(|_| scenario.programs.machines().into_keys());

@@ -4,8 +4,7 @@ use detcd_core::{
     consensus::Entry,
     format::wal::HardState,
     proto::raftpb::{ConfChange, ConfChangeType, EntryType},
-    replica::{Recovered, Snapshot},
-    test_driver::BatchDisk,
+    replica::{Recovered, Snapshot, test_driver::BatchDisk},
     types::PersistId,
 };
 use detcd_history::NodeNumber;

@@ -3,9 +3,11 @@ use std::{collections::VecDeque, mem::take, time::Duration};
 
 use detcd_core::{
     event::NodeEvent,
-    replica::{Config, Input, Output, Recovered, Replica, Snapshot, Status, bootstrap_log},
+    replica::{
+        Config, Input, Output, Recovered, Replica, Snapshot, Status, bootstrap_log,
+        test_driver::{BatchDisk, Survivors, carry_out},
+    },
     state_machine::membership::Member,
-    test_driver::{BatchDisk, Survivors, carry_out},
     types::{MemberId, Millis, PersistId},
 };
 use detcd_history::{Event, ExitKind, NodeNumber, OpId};

@@ -6,9 +6,11 @@ use detcd_core::{
     event::{MessageKind, NodeEvent, Role},
     image::{self, Reader},
     limits,
-    replica::{Config, Input, Output, Recovered, Replica, bootstrap_log},
+    replica::{
+        Config, Input, Output, Recovered, Replica, bootstrap_log,
+        test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, proposal_of, put},
+    },
     state_machine::membership::{self, ConfChange},
-    test_driver::{BatchDisk, Survivors, carry_out, conf_change, config, proposal_of, put},
     types::{Index, MemberId, Millis, Term, Ticket},
 };
 use detcd_history::NodeNumber;

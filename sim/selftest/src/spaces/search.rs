@@ -20,7 +20,7 @@ use std::{
     rc::Rc,
 };
 
-use detcd_core::{consensus::Message, event::MessageKind, image, test_driver::Survivors, types::Index};
+use detcd_core::{consensus::Message, event::MessageKind, image, replica::test_driver::Survivors, types::Index};
 use detcd_sim_core::injected_bugs::InjectedBug;
 
 use super::{

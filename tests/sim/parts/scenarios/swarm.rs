@@ -15,10 +15,11 @@ fn every_drawn_scenario_is_valid() {
         if let Err(error) = Scenario::parse("swarm", &text) {
             panic!("seed {seed}: {error}\n{text}");
         }
-        // Two seeds may give the same text for a run of drills, because such a run picks its scripts only while it
-        // runs.
-        // Runs with a backlog have few variants, too.
-        let has_few_variants = text.contains("cluster.nodes = 1\n") || text.contains("1_500_000");
+        // Two seeds may give the same text for drills, which pick their scripts only during the run, and for a backlog,
+        // which has few variants.
+        let is_drill = text.contains("cluster.nodes = 1\n");
+        let is_backlog = text.contains("1_500_000");
+        let has_few_variants = is_drill || is_backlog;
         assert!(has_few_variants || texts.insert(text), "seed {seed} draws the scenario of another seed");
     }
 }

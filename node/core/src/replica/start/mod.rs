@@ -1,5 +1,6 @@
 //! The inputs for starting a replica: its configuration, and the state that was recovered from its files.
 mod foreign_entries;
+pub(super) mod members;
 
 use raft::eraftpb::{Entry, EntryType};
 

@@ -6,11 +6,11 @@ use crate::{
     consensus::LogConflict,
     format::wal::HardState,
     limits::{APPEND_BYTES_MAX, Limits, PENDING_WRITES_BYTES_MAX, UNCOMMITTED_BYTES_MAX},
+    replica::test_driver::{BatchDisk, carry_out, conf_change, config, initial_member, proposal_of, put},
     state_machine::{
         command::Put,
         membership::{ConfChange, ConfChangeError, Member},
     },
-    test_driver::{BatchDisk, carry_out, conf_change, config, initial_member, proposal_of, put},
     types::{Index, LeaseId, Term},
 };
 

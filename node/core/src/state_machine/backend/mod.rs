@@ -27,7 +27,7 @@
 //!
 //! Unknown rows in `auth`, `cluster` and `meta` stay in the state machine and are written back unchanged.
 //!
-//! The snapshot file and the log decide who the members are (see `replica/members_at_start.rs`), because etcd 3.5 does
+//! The snapshot file and the log decide who the members are (see `replica/start/members.rs`), because etcd 3.5 does
 //! not keep the rows of `members` and `members_removed` up to date. `confState` is not read back.
 mod builder;
 mod status;

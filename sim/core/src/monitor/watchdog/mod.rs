@@ -44,7 +44,7 @@ pub struct Ended {
     pub simulated: Duration,
     /// The reason why the simulation did not run to its end.
     pub abort: Option<Abort>,
-    /// Whether a guest was running when the simulation ended.
+    /// Whether the simulation ended in the middle of a step of a guest.
     pub is_in_guest: bool,
 }
 
@@ -101,6 +101,7 @@ impl fmt::Display for AbortKind {
 }
 
 impl Abort {
+    /// Whether the simulation's thread was abandoned, because it hangs, needs too much memory, or is parked in a panic.
     pub fn is_thread_lost(&self) -> bool {
         matches!(self.kind, AbortKind::Hang | AbortKind::Stall | AbortKind::Memory)
             || (PANICS_ABORT && self.kind == AbortKind::Panic)
@@ -229,7 +230,7 @@ pub fn simulate<F: Future<Output = ()>>(
     let abort = watch(&ended, &shown, progress);
     let is_in_guest = shown.stepping_guest.lock().is_some();
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
-        shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, but the process will end soon.
+        shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, so it parks itself at its next step.
         shown.guests.lock().values().for_each(Control::abandon);
     } else {
         let _ = thread.join(); // The thread's result has already been received.
@@ -318,6 +319,7 @@ fn own_frames(backtrace: &str, folder: &Path) -> String {
     let is_of_library = |place: &Path| LIBRARIES.iter().any(|part| place.to_string_lossy().contains(part));
     let test: Vec<_> = others.into_iter().filter(|(place, _)| !is_of_library(place)).collect();
     let (frames, root) = if test.is_empty() { (own, repository) } else { (test, folder) };
+    // `Shown::save` captures the backtrace, so its frame says nothing about the panic.
     let frames = frames.iter().filter(|(_, function)| *function != "save");
     let line = |(place, function): &(PathBuf, &str)| {
         format!("\n  at {} in {function}", place.strip_prefix(root).unwrap_or(place).display())

@@ -1,7 +1,7 @@
 //! Checks each step of a replica against its contract with its driver (`node/core/src/replica/io.rs`).
 //!
-//! The checkers see only the events that a replica reports. This module sees its inputs and outputs, and uses only the
-//! core.
+//! The checkers see only the events that a replica reports. This module sees its inputs and outputs. It uses
+//! `detcd-core` and the driver's trait `Step`.
 //! - `requests.rs`: each request is answered once, in time, and truthfully.
 //! - `storage.rs`: batches, snapshots and messages fit the events and the disk.
 //! - This file: a replica does nothing before its first input, sends only in its own name, ignores removed members, and

@@ -1,5 +1,5 @@
 //! The stage: isolated machines on which the steps of one script are played. Rehearsals and drills differ only in the
-//! disks that they give to these machines. This module uses the world, `../exchange.rs` and the workload's connections.
+//! disks that they give to these machines.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -3,8 +3,6 @@
 //!
 //! Each of these drivers passes outputs to [`carry_out`]. It decides by itself only what is its purpose: when a message
 //! arrives, when an fsync ends, and what its clients do with an answer.
-//!
-//! This module may use `replica` and all that `replica` may use.
 mod batch_disk;
 
 use bytes::Bytes;

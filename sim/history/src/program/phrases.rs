@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::Text;
+use crate::Text;
 
 /// The way in which a program's process has ended. Its text continues the sentence "it ...".
 #[derive(Clone, PartialEq, Eq)]

@@ -1,5 +1,8 @@
 //! The events of programs that run beside the members: guests, and the services of `detcd-test`.
-use super::{Ending, FileOperation, Text};
+mod phrases;
+
+pub use self::phrases::{Ending, FileOperation, Remark};
+use super::Text;
 
 /// What a program's call does to the store. The keys of Kubernetes objects have the form `pods/default/web-0`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
