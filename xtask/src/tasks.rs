@@ -68,7 +68,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "test",
         script: "xtask/scripts/test",
-        summary: "Runs every test, including the long ones and those that compare detcd with a real etcd",
+        summary: "Runs the quick tests, the long ones, and those that compare detcd with a real etcd",
         takes: "25 min, the first time 45",
         programs: &["go", "python3"],
         also_needs: &["pip"],
@@ -125,7 +125,7 @@ const CHANGES: &[Task] = &[
         name: "reach",
         script: "xtask/scripts/reach",
         summary: "Lists the server code that simulated runs seldom reach (coverage)",
-        takes: "11 min",
+        takes: "about 30 min",
         programs: &["python3"],
         also_needs: &["rustup's llvm-tools"],
     },

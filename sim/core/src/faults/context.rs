@@ -12,8 +12,8 @@ use detcd_world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed
 use parking_lot::Mutex;
 
 use super::{
+    PlayTrial,
     programs::{ProgramCalls, ProgramMachine},
-    trials::PlayTrial,
 };
 use crate::{
     monitor::{recorder::Recorder, target::Order},

@@ -41,6 +41,7 @@ pub mod trials;
 use std::fmt::Debug;
 
 use detcd_world::seed::Seed;
+use futures::future::BoxFuture;
 use regex_lite::Regex;
 use tonic::async_trait;
 
@@ -121,6 +122,9 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
     /// Each kind of fault defines what counts as an effect. A fault without an effect proves nothing.
     async fn inject(&self, injection: &Injection<'_>) -> u64;
 }
+
+/// A function that plays a trial, and returns the number of its effects.
+pub type PlayTrial = for<'a> fn(trials::Trial, &'a Injection<'a>) -> BoxFuture<'a, u64>;
 
 /// The properties of a fault that the injector must know before it injects the fault.
 #[derive(Debug, Clone, Copy)]

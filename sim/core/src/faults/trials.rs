@@ -1,6 +1,5 @@
 //! The fields of trials, which are faults that must not harm the cluster. They test detcd itself, so `detcd-selftest`
 //! plays them.
-use futures::future::BoxFuture;
 use tonic::async_trait;
 
 use super::{Fault, FaultFields, Injection, Properties, Targets};
@@ -24,9 +23,6 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(Trial::Rehearsal { scripts: Span::just(1_000) }),
     ]
 }
-
-/// A function that plays a trial, and returns the number of its effects.
-pub type PlayTrial = for<'a> fn(Trial, &'a Injection<'a>) -> BoxFuture<'a, u64>;
 
 #[async_trait]
 impl Fault for Trial {

@@ -24,9 +24,9 @@ use self::targets::Chosen;
 pub use crate::faults::context::Injected;
 use crate::{
     faults::{
+        PlayTrial,
         context::{Context, EarlyEnds, Injection, State, change_count},
         programs::{ProgramCalls, ProgramMachine},
-        trials::PlayTrial,
     },
     monitor::{recorder::Recorder, target::Order},
     scenario::schedule::{PlannedFault, Schedule, Start},
