@@ -239,15 +239,29 @@ impl Checker {
         }
     }
 
-    /// Orders a repair if `--auto-repair` is on. Returns whether the repair begins.
+    /// Orders a repair if `--auto-repair` is on. Returns whether the member stops serving its wrong data.
     async fn repair_by_itself(&self, comparison: &Comparison, member: MemberId) -> bool {
         if !self.auto_repair {
             return false;
         }
-        let ordered = self.repair(comparison, member, OrderedBy::Check).await;
-        ordered
-            .inspect_err(|reason| tracing::error!(target: "repair", %member, reason, "cannot repair this member"))
-            .is_ok()
+        let Err(reason) = self.repair(comparison, member, OrderedBy::Check).await else { return true };
+        // A member that stops for its repair still answers a comparison, and may be gone when the order arrives.
+        if self.has_stopped_since(comparison, member).await {
+            tracing::info!(target: "repair", %member, "this member has stopped since its data was compared");
+            return true;
+        }
+        tracing::error!(target: "repair", %member, reason, "cannot repair this member");
+        false
+    }
+
+    /// Returns whether the process of a peer that took part in the comparison no longer answers.
+    async fn has_stopped_since(&self, comparison: &Comparison, member: MemberId) -> bool {
+        let membership = self.handle.membership();
+        let peer = membership.get(member).filter(|peer| peer.id != self.handle.member);
+        let run = comparison.members.get(&member).and_then(|compared| compared.run);
+        let Some((peer, run)) = peer.zip(run) else { return false };
+        let answer = ask(&self.host, self.handle.cluster, peer, Revision(0), self.timeout()).await;
+        answer.is_none_or(|answer| answer.run != Some(run))
     }
 
     async fn repair(&self, comparison: &Comparison, member: MemberId, by: OrderedBy) -> Result<(), String> {
