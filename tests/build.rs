@@ -57,7 +57,10 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn generate_messages(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let files = ["mvcc", "auth", "rpc", "membership", "lease", "internal", "legacy", "wal", "snap", "raft"];
     let files = files.map(|name| proto.join("etcd").join(name).with_extension("proto"));
-    let types = protox::compile(files.into_iter().chain([proto.join("repair.proto")]), [proto])?;
+    let types = protox::compile(
+        files.into_iter().chain(["repair.proto", "usage.proto"].map(|name| proto.join(name))),
+        [proto],
+    )?;
     fs::write(out.join("field_numbers.rs"), field_numbers(&DescriptorPool::from_file_descriptor_set(types.clone())?)?)?;
     prost_build::Config::new().bytes(["."]).out_dir(out).compile_fds(types)?;
     Ok(())

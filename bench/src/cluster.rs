@@ -176,6 +176,11 @@ impl Cluster {
         self.dir.path()
     }
 
+    /// Returns the data directory of the first member.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir().join(self.members[0].name())
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().map(|member| member.process.id()).collect()
     }

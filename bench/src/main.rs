@@ -37,7 +37,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     attack::burn,
     cli::Command,
-    commands::{compare, growth, hostile, large, peaks, simulation, turns},
+    commands::{amplification, compare, growth, hostile, large, peaks, simulation, turns},
 };
 
 // Use a fast allocator, because the benchmark's clients compete with the servers for this machine's CPUs.
@@ -104,6 +104,7 @@ async fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Compare(options) => compare::command(&options).await,
         Command::Turns(options) => turns::command(&options).await,
         Command::Large(options) if options.peaks => peaks::command(&options).await,
+        Command::Large(options) if options.amplification => amplification::command(&options).await,
         Command::Large(options) => large::command(&options).await,
         Command::Growth(options) => growth::command(&options).await,
         Command::Hostile(options) => hostile::command(&options).await,

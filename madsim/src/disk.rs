@@ -102,6 +102,12 @@ impl File for MemoryFile {
         done(Ok(rest[..len.min(rest.len())].to_vec()))
     }
 
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        let bytes = self.0.lock();
+        out.extend_from_slice(bytes.get(offset as usize..offset as usize + len).ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         self.write(offset as usize, &data);
         done(Ok(()))

@@ -127,6 +127,8 @@ pub enum Failure {
          lost; check the disk, then start again"
     )]
     InstallSnapshot { path: PathBuf, error: io::Error },
+    #[error("a value could not be read: {path}, offset {offset}: {error}; check the disk, then start again")]
+    ValueRead { path: PathBuf, offset: u64, error: io::Error },
     #[error(
         "the cluster {cluster} removed member {member} for good; to return, add a new member (etcdctl member add), and \
          start it with --initial-cluster-state existing and a new --data-dir"

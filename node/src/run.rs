@@ -157,6 +157,7 @@ async fn start(config: &Config, host: &Host, wrap: Wrap<'_>) -> Result<Started, 
     }
     let leader_lost = Arc::<Notify>::default();
     let api = Api::new(config, host, &handle, directory, metrics.clone(), leader_lost.clone());
+    let api = Api { snapshots: Some(storage.snapshots().clone()), ..api };
     for listener in observers {
         tasks::spawn(pages::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
     }

@@ -59,6 +59,8 @@ pub struct LargeOptions {
     pub rounds: usize,
     /// Whether to measure peak memory use (`--peaks`) instead of taking the usual measurements.
     pub peaks: bool,
+    /// Whether to measure the bytes written for a put (`--amplification`) instead.
+    pub amplification: bool,
     /// The size of all values together, in megabytes.
     pub data_mb: u64,
     pub value_size: u32,
@@ -262,9 +264,12 @@ struct LargeArguments {
     /// Number of rounds; the table shows their medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Measure only the peak memory of starts, transfers and tools, without a load; for binaries of detcd
-    #[arg(long)]
+    /// Measure only the peak memory, with the objects of a Kubernetes cluster
+    #[arg(long, conflicts_with_all = ["amplification", "value_size", "clients", "seconds"])]
     peaks: bool,
+    /// Measure only the bytes written to the disk for a small put, beside the objects of a Kubernetes cluster
+    #[arg(long, conflicts_with_all = ["value_size", "clients", "seconds"])]
+    amplification: bool,
     /// Size of all values together, in megabytes
     #[arg(long, default_value_t = 2_000, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     data_mb: u64,
@@ -456,9 +461,20 @@ impl TryFrom<LargeArguments> for LargeOptions {
 
     fn try_from(arguments: LargeArguments) -> Result<LargeOptions, Failure> {
         check_names(&arguments.competitors)?;
-        let LargeArguments { competitors, rounds, peaks, data_mb, value_size, clients, seconds, dir, out } = arguments;
+        let LargeArguments {
+            competitors,
+            rounds,
+            peaks,
+            amplification,
+            data_mb,
+            value_size,
+            clients,
+            seconds,
+            dir,
+            out,
+        } = arguments;
         let (rounds, dir) = (rounds as usize, dir.unwrap_or_else(std::env::temp_dir));
-        Ok(LargeOptions { competitors, rounds, peaks, data_mb, value_size, clients, seconds, dir, out })
+        Ok(LargeOptions { competitors, rounds, peaks, amplification, data_mb, value_size, clients, seconds, dir, out })
     }
 }
 

@@ -12,7 +12,7 @@ pub const TXN_OPS: usize = 128;
 const TXN_BYTES: usize = 256 << 10;
 
 /// Writes the request `put(number)` for each of `numbers`, batched into transactions. No key may occur twice in a
-/// batch, and all puts must have the same size.
+/// batch, and no put may be much larger than the first.
 pub async fn write(
     endpoints: &[Endpoint],
     numbers: Range<u64>,

@@ -1,8 +1,8 @@
 //! Compares binaries with much data in one member: memory, restart times, and the latency of puts while the member
 //! writes a checkpoint, sends a snapshot to a new member, or streams one to a client.
 //!
-//! All measurements use the same load: a few clients that overwrite random keys. When checkpoints are measured, a low
-//! `--snapshot-count` makes the member write one after another, so that the load is sure to coincide with them.
+//! All measurements use the same load: a few clients that overwrite random keys. When checkpoints are measured, the load
+//! begins right after a restart, when detcd writes one, and a low `--snapshot-count` makes etcd write them.
 use std::time::{Duration, Instant};
 
 use detcd_node::proto::etcdserverpb::{PutRequest, SnapshotRequest};
@@ -80,7 +80,7 @@ fn describe_setup(options: &LargeOptions) -> [String; 3] {
         format!("{data_mb} MB: {keys} keys of 8 bytes, values of {value_size} bytes, written in transactions"),
         format!(
             "the load: {clients} clients overwrite random keys, for {seconds} s if the row has no end of its own; \
-             a checkpoint every {CHECKPOINT_ENTRIES} entries in the row with checkpoints; at least {} puts before the kill",
+             --snapshot-count={CHECKPOINT_ENTRIES} in the row with checkpoints; at least {} puts before the kill",
             level_puts(options)
         ),
     ]
@@ -123,14 +123,14 @@ impl Round<'_> {
     async fn row(&mut self, name: &str) -> Result<Vec<Reading>, Failure> {
         match name {
             "fill" => self.fill().await,
-            "restart after a stop" => self.restart(End::Stop, None).await,
+            "restart after a stop" => self.restart(End::Stop).await,
             "load" => self.load().await,
             "load during checkpoints" => self.checkpoints().await,
             "load during snapshot save" => self.save().await,
             "load while a member is added" => self.add_learner().await,
             "restart after kill -9" => {
                 self.level().await?;
-                let readings = self.restart(End::Kill, None).await?;
+                let readings = self.restart(End::Kill).await?;
                 Ok([(SO_FAR, self.puts as f64)].into_iter().chain(readings).collect())
             }
             _ => unreachable!("the rows are known"),
@@ -179,9 +179,9 @@ impl Round<'_> {
         Ok(rate)
     }
 
-    async fn restart(&mut self, end: End, checkpoint_entries: Option<u64>) -> Result<Vec<Reading>, Failure> {
+    async fn restart(&mut self, end: End) -> Result<Vec<Reading>, Failure> {
         self.memory()?; // The kernel forgets the peak when the process ends.
-        let (ended, serving) = self.cluster.restart(end, environment(checkpoint_entries)).await?;
+        let (ended, serving) = self.cluster.restart(end, environment(None)).await?;
         let times = [(ENDED, ended.as_secs_f64()), (SERVING, serving.as_secs_f64())];
         let readings = times.into_iter().chain(self.memory()?).collect();
         self.cluster.wait_until_idle().await?;
@@ -202,11 +202,12 @@ impl Round<'_> {
     }
 
     async fn checkpoints(&mut self) -> Result<Vec<Reading>, Failure> {
-        self.restart(End::Stop, Some(CHECKPOINT_ENTRIES)).await?;
+        self.memory()?;
+        self.cluster.restart(End::Stop, environment(Some(CHECKPOINT_ENTRIES))).await?;
         let probe = Probe::start(&self.options.dir);
         let figures = load::run(&self.scattered()).await?;
         let readings = self.readings(&figures, probe, [])?;
-        self.restart(End::Stop, None).await?;
+        self.restart(End::Stop).await?;
         Ok(readings)
     }
 

@@ -1,5 +1,6 @@
 //! Each subcommand that writes a report has a file here, and `benchmark` runs their rounds. These modules may use all
 //! other modules of the crate.
+pub mod amplification;
 mod benchmark;
 pub mod compare;
 pub mod growth;

@@ -1,4 +1,5 @@
 //! Measures latencies, processes and the machine. This module uses no other module of the crate.
+pub mod anonymous;
 pub mod machine;
 pub mod os;
 pub mod process;

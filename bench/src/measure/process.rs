@@ -80,31 +80,10 @@ impl Memory {
     }
 }
 
-/// The anonymous (not file-backed) memory of one process. The kernel cannot evict these pages, so they must fit within
-/// any memory limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Anonymous {
-    pub bytes: u64,
-    /// The peak in bytes, since the start of the process or since [`Anonymous::forget_peak`].
-    pub bytes_max: u64,
-}
-
-impl Anonymous {
-    pub fn of(pid: u32) -> Result<Anonymous, Failure> {
-        let parse = |status: &str| {
-            let field = |name| parse_status_bytes(status, name);
-            // The kernel keeps only the peak of all resident pages. So subtract the current file-backed pages, which
-            // hardly change.
-            Some(Anonymous { bytes: field("RssAnon")?, bytes_max: field("VmHWM")?.saturating_sub(field("RssFile")?) })
-        };
-        Ok(read_all(&[pid], "status", parse)?[0])
-    }
-
-    /// Resets the kernel's record of the process's peak memory (see `clear_refs` in proc(5)).
-    pub fn forget_peak(pid: u32) -> Result<(), Failure> {
-        let path = format!("/proc/{pid}/clear_refs");
-        fs::write(&path, "5").map_err(|error| Failure::Run(format!("cannot write {path}: {error}")))
-    }
+/// Returns the bytes that a process has sent to the disk, in whole pages as the kernel counts them.
+pub fn written_bytes(pid: u32) -> Result<u64, Failure> {
+    let parse = |text: &str| text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    Ok(read_all(&[pid], "io", parse)?[0])
 }
 
 fn read_all<T>(pids: &[u32], file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Failure> {
@@ -147,7 +126,7 @@ fn parse_machine_ticks(stat: &str) -> Option<MachineTicks> {
     Some(MachineTicks { busy: user + nice + system + irq + softirq + steal, stolen: steal })
 }
 
-fn parse_status_bytes(status: &str, field: &str) -> Option<u64> {
+pub(super) fn parse_status_bytes(status: &str, field: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
     let kib = line.trim().strip_suffix("kB")?.trim_end().parse::<u64>().ok()?;
     Some(kib << 10)

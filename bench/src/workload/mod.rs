@@ -9,6 +9,7 @@ mod keep_alive;
 mod kubernetes;
 mod lease_grant;
 mod mixed;
+pub mod objects;
 mod put;
 mod range;
 mod txn;

@@ -6,6 +6,7 @@
 //! Invariants:
 //! - The same inputs in the same order give the same outputs, byte for byte.
 //! - There is no async code, no I/O, no clock and no randomness here. `Cargo.toml` and `clippy.toml` enforce it.
+//!   A long value may be read through a [`mvcc::ValueFile`], which either returns the same bytes or does not return.
 //! - Modules form layers, and none imports from a later one: the basic types (`image`, `types`, `limits`, `error`,
 //!   `event`); `format`, `mvcc`, `lease`, `watch`; `state_machine`; `consensus`; `long_work`; `replica`; `flight`.
 pub mod consensus;

@@ -302,6 +302,8 @@ pub const CHECKPOINT_BYTES: u64 = 256 << 20;
 /// this number. So a busy node does not write snapshots all the time, and the log that a restart reads stays in
 /// proportion to the snapshot.
 pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
+/// A store of up to this many bytes is cheap to write, so `--snapshot-count` alone decides about its checkpoints.
+pub const CHEAP_CHECKPOINT_BYTES: u64 = 1 << 20;
 /// No checkpoint begins while more than this many committed entries wait to be applied. This makes a restarted member
 /// apply its log first, because a checkpoint made earlier would soon be obsolete.
 pub const CHECKPOINT_BACKLOG_MAX: u64 = 16 << 10;

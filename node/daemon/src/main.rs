@@ -25,7 +25,12 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::{config::ETCD_VERSION, error::ExitReason, storage};
+use detcd_node::{
+    config::ETCD_VERSION,
+    error::{ExitReason, Failure},
+    runtime::abort::abort_with,
+    storage,
+};
 use detcd_os::{memory, process_stats, profile, threads::SystemThreads, tls::Tls};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -76,6 +81,7 @@ fn main() -> ExitCode {
     if let Err(error) = log::start(&flags.log) {
         return fail_before_log(&error);
     }
+    abort_with(abort);
     if let Some(Err(error)) = flags.has_profiles.then(profile::sample_allocations) {
         tracing::warn!(%error, "profiles of the heap will be empty");
     }
@@ -213,6 +219,14 @@ fn fail_before_log(error: &str) -> ExitCode {
 fn fail_and_log(error: &str) -> ExitCode {
     fatal::of("failed to start", error);
     fail(&error)
+}
+
+/// Ends the process from any thread. It writes no flight recording, because that would need the store's values.
+fn abort(failure: Failure) -> ! {
+    fatal::of_failure(&failure);
+    fail(&failure);
+    // SAFETY: the call only ends the process. Unlike `exit`, it runs no handlers beside the other threads.
+    unsafe { libc::_exit(1) }
 }
 
 /// Prints an error as one line and returns the exit code.

@@ -1,7 +1,7 @@
 //! Files and directories on the real disk.
 //!
-//! WAL writes have a thread of their own, so that they never wait behind another operation. All other operations are
-//! rare and run on the runtime's blocking threads.
+//! WAL writes have a thread of their own, so that they never wait behind another operation. Values are read on the
+//! caller's thread. All other operations are rare and run on the runtime's blocking threads.
 //!
 //! The WAL reserves its space in advance. Some file systems, such as ZFS, do not honour the reservation. There a WAL
 //! write waits while the disk is full, because a member that stopped could not start again either.
@@ -10,12 +10,12 @@ use std::{
     fs::{self, DirBuilder, OpenOptions},
     io,
     mem::MaybeUninit,
-    ops::Range,
+    ops::{Deref, Range},
     os::{
         fd::AsRawFd,
         unix::{
             ffi::OsStrExt,
-            fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+            fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt},
         },
     },
     path::{Path, PathBuf},
@@ -123,8 +123,8 @@ impl Disk for Files {
             memory::expect_file(len);
             let reserved = AtomicU64::new(len);
             let written = AtomicU64::new(if how == Open::Create { 0 } else { u64::MAX });
-            Ok(Arc::new(OpenFile { file: Arc::new(file), log, reserved: Arc::new(reserved), written, is_stopping })
-                as Arc<dyn File>)
+            let file = Arc::new(Descriptor(Some(file)));
+            Ok(Arc::new(OpenFile { file, log, reserved: Arc::new(reserved), written, is_stopping }) as Arc<dyn File>)
         })
     }
 
@@ -245,24 +245,53 @@ fn sync_range(file: &fs::File, offset: u64, len: u64, flags: libc::c_uint) -> io
     }
 }
 
-/// Continues a read of `len` bytes at `offset`, of which `bytes` holds the part read so far. Appends to `bytes` with a
-/// single `pread`, without zeroing the memory first. Returns the number of bytes added, which may be fewer than were
-/// missing.
-fn append_from(file: &fs::File, bytes: &mut Vec<u8>, len: usize, offset: u64) -> io::Result<usize> {
-    let at = libc::off64_t::try_from(offset + bytes.len() as u64).map_err(io::Error::other)?;
-    let missing = len - bytes.len();
-    bytes.reserve_exact(missing);
-    let room = &mut bytes.spare_capacity_mut()[..missing];
-    // SAFETY: the descriptor is open, and the call writes no more than there is room for.
-    let read = unsafe { libc::pread64(file.as_raw_fd(), room.as_mut_ptr().cast(), room.len(), at) };
-    let read = usize::try_from(read).map_err(|_| io::Error::last_os_error())?;
-    // SAFETY: the call has initialized this many bytes after the existing ones.
-    unsafe { bytes.set_len(bytes.len() + read) };
-    Ok(read)
+/// Appends up to `len` bytes of the file to `out`, without zeroing the memory first. Returns their number, which is
+/// less than `len` only at the end of the file.
+fn append_from(file: &fs::File, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<usize> {
+    out.reserve(len);
+    let mut done = 0;
+    while done < len {
+        let at = libc::off64_t::try_from(offset + done as u64).map_err(io::Error::other)?;
+        let room = &mut out.spare_capacity_mut()[..len - done];
+        // SAFETY: the descriptor is open, and the call writes no more than there is room for.
+        let read = unsafe { libc::pread64(file.as_raw_fd(), room.as_mut_ptr().cast(), room.len(), at) };
+        match usize::try_from(read).map_err(|_| io::Error::last_os_error()) {
+            Ok(0) => break,
+            Ok(read) => {
+                // SAFETY: the call has initialized this many bytes after the existing ones.
+                unsafe { out.set_len(out.len() + read) };
+                done += read;
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
+/// An open file that any thread may drop. If the file was removed, closing it frees its space, which can take long. So
+/// another thread closes it in that case.
+struct Descriptor(Option<fs::File>);
+
+impl Deref for Descriptor {
+    type Target = fs::File;
+
+    fn deref(&self) -> &fs::File {
+        self.0.as_ref().expect("only `drop` takes the file")
+    }
+}
+
+impl Drop for Descriptor {
+    fn drop(&mut self) {
+        if let Some(file) = self.0.take_if(|file| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)) {
+            // If no thread can be started, this one closes the file.
+            let _ = std::thread::Builder::new().name("close".into()).spawn(move || drop(file));
+        }
+    }
 }
 
 struct OpenFile {
-    file: Arc<fs::File>,
+    file: Arc<Descriptor>,
     log: mpsc::Sender<Job>,
     /// The length up to which space was reserved.
     reserved: Arc<AtomicU64>,
@@ -303,16 +332,16 @@ impl File for OpenFile {
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Vec<u8>>> {
         self.run(move |file| {
             let mut bytes = Vec::with_capacity(len);
-            while bytes.len() < len {
-                match append_from(file, &mut bytes, len, offset) {
-                    Ok(0) => break,
-                    Ok(_) => {}
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(error),
-                }
-            }
+            append_from(file, offset, len, &mut bytes)?;
             Ok(bytes)
         })
+    }
+
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        match append_from(&self.file, offset, len, out)? == len {
+            true => Ok(()),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
     }
 
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {

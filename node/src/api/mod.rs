@@ -7,8 +7,10 @@ mod deadline;
 mod grpc;
 pub mod json;
 mod leader;
+mod load;
 pub mod paths;
 mod quota;
+mod request_log;
 pub(crate) mod serve;
 mod services;
 pub(crate) mod web;
@@ -30,6 +32,8 @@ use tonic::{Status, metadata::MetadataMap};
 use self::{
     deadline::Deadline,
     grpc::status,
+    load::LoadMeter,
+    request_log::RequestLog,
     services::auth::passwords::Passwords,
     web::{
         gateway::{UNSENT_JSON_BYTES_MAX, websocket::Accepted},
@@ -48,7 +52,7 @@ use crate::{
     proto::etcdserverpb::ResponseHeader,
     runtime::host::{BoxFuture, Host, Origin},
     shared::{inbox::Handle, status::Overview},
-    storage::directory_id::DirectoryId,
+    storage::{directory_id::DirectoryId, snapshots::Snapshots},
     upkeep::corruption::Checker,
 };
 
@@ -78,6 +82,10 @@ pub struct Api {
     /// See [`Config::quota_bytes`](crate::config::Config::quota_bytes).
     pub quota_bytes: Option<u64>,
     pub metrics: Arc<Metrics>,
+    pub request_log: RequestLog,
+    pub load_meter: Arc<LoadMeter>,
+    /// The directory in which a slow backup may keep a file.
+    pub snapshots: Option<Snapshots>,
     /// The host, which provides the clock for deadlines and the network for requests to other members.
     pub host: Host,
     pub long_reads: Budget,
@@ -128,6 +136,9 @@ impl Api {
             message_bytes_max: config.request_bytes_accepted() + GRPC_OVERHEAD_BYTES,
             quota_bytes: config.quota_bytes,
             metrics,
+            request_log: RequestLog::new(config.slow_requests),
+            load_meter: Arc::default(),
+            snapshots: None,
             host: host.clone(),
             long_reads: Budget::new(config.long_reads),
             long_requests: Budget::new(config.long_reads.div_ceil(2)),
@@ -149,6 +160,7 @@ impl Api {
         Api {
             gate: self.gate.for_connection(origin.address),
             passwords: self.passwords.for_connection(),
+            request_log: self.request_log.for_connection(origin.address),
             certificate_name: origin
                 .certificate_name
                 .filter(|_| self.overview.issuer.config.trusts_certificates)

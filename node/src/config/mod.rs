@@ -58,9 +58,9 @@ pub struct Config {
     pub snapshots_kept: usize,
     /// A checkpoint is due when the log since the last one exceeds both this many bytes and a quarter of the data.
     pub checkpoint_bytes: u64,
-    /// If set, this replaces `checkpoint_bytes`: a checkpoint is due when more than this many entries have been applied
-    /// since the last one.
+    /// If set, more than this many entries since the last checkpoint count like `checkpoint_bytes` of log.
     pub checkpoint_entries: Option<u64>,
+    pub slow_requests: SlowRequests,
     pub limits: Limits,
     /// The value of `--max-request-bytes` as the operator set it. The limit that applies is
     /// [`Config::request_bytes_accepted`].
@@ -100,6 +100,21 @@ pub struct Feature {
     /// The feature's maturity, as etcd labels it.
     pub stage: &'static str,
     pub is_enabled: bool,
+}
+
+/// The durations from which a request is logged as slow. The defaults are those of etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SlowRequests {
+    /// The value of `--warning-apply-duration`, which applies to reads.
+    pub read: Duration,
+    /// The value of `--warning-unary-request-duration`.
+    pub any: Duration,
+}
+
+impl Default for SlowRequests {
+    fn default() -> SlowRequests {
+        SlowRequests { read: Duration::from_millis(100), any: Duration::from_millis(300) }
+    }
 }
 
 /// The occasions on which a member compares its data with that of the others (see `upkeep/corruption`).
@@ -232,6 +247,7 @@ impl Config {
             snapshots_kept: limits::SNAPSHOTS_KEPT,
             checkpoint_bytes: limits::CHECKPOINT_BYTES,
             checkpoint_entries: None,
+            slow_requests: SlowRequests::default(),
             limits: Limits::DEFAULT,
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             txn_ops_max: limits::TXN_OPS_MAX,

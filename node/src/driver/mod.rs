@@ -42,7 +42,10 @@ use crate::{
         inbox::{DriverInput, Handle, Newest, Reply},
         watch_queue::WatchQueue,
     },
-    storage::{Storage, WriteResult, checkpoint::Checkpoints},
+    storage::{
+        Storage, WriteResult,
+        checkpoint::{Checkpoints, Writes},
+    },
 };
 
 /// An iteration of the driver's loop stops taking inputs after this time. Other tasks run before it handles the rest.
@@ -264,8 +267,12 @@ impl Driver {
 
     fn begin_checkpoint(&mut self, now: Millis) {
         let state_machine = self.replica.state_machine();
-        let backlog = self.replica.status().committed.0.saturating_sub(state_machine.applied().0);
-        if !self.checkpoints.is_due(self.log_bytes, state_machine, now) {
+        let status = self.replica.status();
+        let backlog = status.committed.0.saturating_sub(state_machine.applied().0);
+        let room = self.handle.memory.room_for_values();
+        let writes = Writes { log: self.log_bytes, put: status.written.put_bytes, room };
+        self.checkpoints.keep_pace(writes, state_machine.store.bytes());
+        if !self.checkpoints.is_due(writes, state_machine, now) {
             return;
         }
         if backlog > self.handle.limits.checkpoint_backlog_max {
@@ -273,7 +280,7 @@ impl Driver {
         } else {
             let handle = self.handle.clone();
             let done = move |index, result| handle.push(DriverInput::Checkpoint { index, result });
-            let index = self.checkpoints.begin(state_machine, done);
+            let index = self.checkpoints.begin(writes, state_machine, done);
             self.note(NodeEvent::CheckpointStarted { index });
         }
     }

@@ -5,28 +5,17 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use detcd_core::error::RequestError;
 use parking_lot::Mutex;
 
+use crate::shared::log_budget::LogBudget;
+
 /// The shortest time between two log lines about one connection.
 const CONNECTION_PAUSE: Duration = Duration::from_secs(60);
-/// The minimum average interval between log lines, counted over all connections.
-const MEMBER_PAUSE: Duration = Duration::from_secs(1);
-/// The most lines that may come at once.
-const BURST: u32 = 20;
 
 /// The rate limit for logging the refusals of one connection.
 #[derive(Default)]
 pub struct Refusals {
     address: Option<SocketAddr>,
     silent_until: Mutex<Duration>,
-    member: Arc<Mutex<Budget>>,
-}
-
-#[derive(Default)]
-struct Budget {
-    /// The time at which the member may log a full burst of lines again. Each logged line moves it later by
-    /// [`MEMBER_PAUSE`].
-    used_until: Duration,
-    /// The number of refusals that were not logged since the last line.
-    suppressed: u64,
+    member: Arc<Mutex<LogBudget>>,
 }
 
 impl Refusals {
@@ -50,19 +39,16 @@ impl Refusals {
     fn take_turn(&self, now: Duration) -> Option<u64> {
         let mut silent_until = self.silent_until.lock();
         let mut member = self.member.lock();
-        if now < *silent_until || member.used_until >= now + MEMBER_PAUSE * BURST {
-            member.suppressed += 1;
-            return None;
-        }
+        let suppressed = if now < *silent_until { member.suppress() } else { member.take(now) }?;
         *silent_until = now + CONNECTION_PAUSE;
-        member.used_until = member.used_until.max(now) + MEMBER_PAUSE;
-        Some(std::mem::take(&mut member.suppressed))
+        Some(suppressed)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shared::log_budget::{BURST, PAUSE};
 
     #[test]
     fn each_connection_gets_a_line_while_there_are_few() {
@@ -71,7 +57,7 @@ mod tests {
         assert_eq!([(); 3].map(|()| noisy.take_turn(Duration::ZERO)), [Some(0), None, None]);
         assert_eq!(others(Duration::ZERO), Some(2));
         assert_eq!((0..100).filter_map(|_| others(Duration::ZERO)).count(), BURST as usize - 2);
-        assert_eq!([others(MEMBER_PAUSE), others(MEMBER_PAUSE)], [Some(82), None]);
+        assert_eq!([others(PAUSE), others(PAUSE)], [Some(82), None]);
         assert_eq!(noisy.take_turn(CONNECTION_PAUSE), Some(1));
     }
 }

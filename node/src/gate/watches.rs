@@ -13,6 +13,8 @@ use detcd_core::{
 use super::{Credentials, Gate};
 use crate::shared::{inbox::DriverInput, watch_queue::WatchQueue};
 
+const NO_MEMORY: &str = "rpc error: code = ResourceExhausted desc = etcdserver: no memory is left for another watch";
+
 /// A client's stream of watches, which ends when this is dropped.
 pub struct Watches {
     gate: Gate,
@@ -50,9 +52,13 @@ impl Gate {
 }
 
 impl Watches {
-    /// Passes a request to the driver. A watch that the client has no permission for is answered as canceled.
+    /// Passes a request to the driver. A watch is answered as canceled if the client has no permission for it, or if
+    /// the member has no memory left for it.
     pub fn request(&mut self, request: Request) {
         let Request::Create(create) = request else { return self.push(request) };
+        if self.gate.handle.memory.refuses_watches() {
+            return self.push(Request::Refused(NO_MEMORY));
+        }
         let start = create.start;
         if let Err(error) = self.create(create) {
             self.push(Request::Refused(if start.0 < 0 { NEGATIVE_START } else { reason(error) }));

@@ -113,6 +113,10 @@ impl Method {
         METHODS.iter().any(|(path, _)| names(path).0 == service)
     }
 
+    pub fn path(self) -> &'static str {
+        METHODS[self.0].0
+    }
+
     /// Returns whether the response is a single message, so that the call ends with it.
     pub fn is_unary(self) -> bool {
         METHODS[self.0].1 == "unary"

@@ -49,6 +49,9 @@ use crate::{
     runtime::host::ProcessStats,
 };
 
+/// An fsync of the WAL that takes longer than this is logged (etcd's value).
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+
 /// The histogram bounds for WAL fsyncs, which are the same as etcd's.
 pub struct Fsyncs;
 
@@ -317,6 +320,10 @@ impl Metrics {
     pub(crate) fn log_synced(&self, bytes: u64, took: Duration) {
         self.log_bytes.fetch_add(bytes, Relaxed);
         self.fsync.record(took);
+        // This needs no rate limit, because the WAL has only one fsync in progress.
+        if took > SLOW_SYNC {
+            tracing::warn!(target: "wal", { ?took, "expected-duration" = ?SLOW_SYNC }, "slow fdatasync");
+        }
     }
 
     /// Records how long the driver worked for one wake-up.

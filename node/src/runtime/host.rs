@@ -88,6 +88,9 @@ pub trait File: Send + Sync + 'static {
     fn len(&self) -> BoxFuture<'_, io::Result<u64>>;
     /// Returns fewer than `len` bytes only at the end of the file.
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Vec<u8>>>;
+    /// Appends exactly `len` bytes to `out`, and blocks this thread until it has them. It serves the values that the
+    /// store has left in a checkpoint, so the file is complete and mostly in the page cache.
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()>;
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;

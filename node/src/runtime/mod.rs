@@ -2,6 +2,7 @@
 //! that are built on it.
 //!
 //! This module uses no other part of the node.
+pub mod abort;
 pub mod host;
 pub(crate) mod poll_on_wake;
 pub mod spawner;

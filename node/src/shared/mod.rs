@@ -5,6 +5,8 @@
 mod compaction_hashes;
 pub mod inbox;
 pub mod lease_keys;
+pub mod log_budget;
+pub mod memory_pressure;
 mod published_view;
 pub mod repair_order;
 pub mod status;

@@ -14,7 +14,7 @@ use detcd_core::{
     types::{ClusterId, Index, MemberId, Term},
 };
 
-use super::{compaction_hashes::CompactionHashes, tokens::Issuer};
+use super::{compaction_hashes::CompactionHashes, memory_pressure::MemoryPressure, tokens::Issuer};
 use crate::long_work::fair_queue::FairQueue;
 
 /// The state that the driver published at the end of its last iteration.
@@ -55,6 +55,7 @@ pub struct Overview {
     pub cluster: ClusterId,
     pub compaction_hashes: CompactionHashes,
     pub issuer: Arc<Issuer>,
+    pub memory: Arc<MemoryPressure>,
     /// The fair queue in which the watch streams take turns with the driver's work for watches. Without it, a driver
     /// that shares a thread with the streams would produce events much faster than they can send them.
     pub watch_fair_queue: FairQueue,
@@ -84,6 +85,7 @@ impl Overview {
             cluster: ids.cluster,
             compaction_hashes: CompactionHashes::default(),
             issuer: Arc::new(issuer),
+            memory: Arc::default(),
             watch_fair_queue,
         }
     }

@@ -125,6 +125,12 @@ impl File for MemoryFile {
         ready(Ok(bytes[start..bytes.len().min(start + len)].to_vec()))
     }
 
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        let bytes = self.bytes.lock();
+        out.extend_from_slice(bytes.get(offset as usize..offset as usize + len).ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         if let Some(reason) = *self.full.lock() {
             return ready(Err(reason.into()));

@@ -5,6 +5,7 @@
 pub(crate) mod cluster_version;
 pub(crate) mod compactor;
 pub(crate) mod corruption;
+mod memory;
 pub mod move_check;
 pub(crate) mod repair;
 pub(crate) mod space_alarm;

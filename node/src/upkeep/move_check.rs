@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use detcd_core::{
     format::wal::Metadata,
+    mvcc::LONG_VALUE_BYTES,
     state_machine::{
         membership::{Member, Membership},
         version::MinorVersion,
@@ -32,8 +33,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that followers get to catch up, because etcd's followers reject a request for a revision that they do not
 /// have yet.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// The memory that a member needs regardless of its data, in bytes. Each copy of the data adds one and a half times its
-/// size.
+/// The memory that a member needs regardless of its data, in bytes.
 const BASE_MEMORY_BYTES: u64 = 256_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,10 +120,6 @@ fn megabytes(bytes: u64) -> u64 {
 }
 
 fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_peers: bool) -> Vec<Finding> {
-    // A member with peers needs room for two copies of the data: its own, and a snapshot from the leader.
-    // `space_alarm.rs` counts the same way.
-    let copies = 1 + u64::from(has_peers);
-    let needed = |data: u64| copies * (data + data / 2) + BASE_MEMORY_BYTES;
     let mut findings = Vec::new();
     if let Some(key) = &survey.v2_key {
         let text = format!("there are keys of the old v2 API, such as {key:?}; move and delete them with etcd 3.5");
@@ -134,17 +130,29 @@ fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_p
         let (free, needed) = (megabytes(free), megabytes(data + config.segment_bytes));
         findings.push(Finding::Problem(format!("the disk has {free} MB free, and the next files need {needed} MB")));
     }
-    let lacks =
-        |data| memory_bytes.filter(|has| *has < needed(data)).map(|has| (megabytes(has), megabytes(needed(data))));
-    if let Some((has, needs)) = lacks(data) {
-        let text =
-            format!("there are {has} MB of memory, and this data may need {needs} MB; compact and defragment it");
-        findings.push(Finding::Problem(text));
-    } else if let Some((has, needs)) = config.quota_bytes.and_then(lacks) {
-        let text = format!("there are {has} MB of memory, and data up to --quota-backend-bytes needs {needs} MB");
-        findings.push(Finding::Warning(text));
-    }
+    findings.extend(memory_bytes.and_then(|memory| judge_memory(memory, data, config.quota_bytes, has_peers)));
     findings
+}
+
+/// Applies the two sizing rules of the operations guide. The size of the file does not tell which of them is right.
+fn judge_memory(memory: u64, data: u64, quota: Option<u64>, has_peers: bool) -> Option<Finding> {
+    let for_long_values = |data: u64| data / 2 + BASE_MEMORY_BYTES;
+    // Short values stay in memory, and a member with peers needs room for a second copy in a leader's snapshot.
+    let for_short_values = |data: u64| (1 + u64::from(has_peers)) * (data + data / 2) + BASE_MEMORY_BYTES;
+    let has = format!("there are {} MB of memory", megabytes(memory));
+    let quota = quota.unwrap_or(data).max(data);
+    if memory < for_long_values(data) {
+        let needs = megabytes(for_long_values(data));
+        Some(Finding::Problem(format!("{has}, and this data needs at least {needs} MB; compact and defragment it")))
+    } else if memory < for_short_values(quota) {
+        let [least, most] = [for_long_values(quota), for_short_values(quota)].map(megabytes);
+        Some(Finding::Warning(format!(
+            "{has}; data up to --quota-backend-bytes needs {least} MB if it is mostly in values of some kB, and \
+             {most} MB or more if most values are below {LONG_VALUE_BYTES} bytes"
+        )))
+    } else {
+        None
+    }
 }
 
 /// Returns the cluster's id and members, as listed by the first member that answers.
@@ -265,7 +273,8 @@ mod tests {
         let survey = Survey { data_bytes: GB, free_bytes: Some(2 * GB), ..Survey::default() };
         assert_eq!(judged(survey.clone(), 4 * GB), "");
         assert_eq!(judged(survey.clone(), 2 * GB), "w");
-        assert_eq!(judged(survey.clone(), GB), "p");
+        assert_eq!(judged(survey.clone(), GB), "w");
+        assert_eq!(judged(survey.clone(), GB / 2), "p");
         assert_eq!(judged(Survey { free_bytes: Some(GB), ..survey.clone() }, 4 * GB), "p");
         assert_eq!(judged(Survey { v2_key: Some("/k".into()), ..survey }, 4 * GB), "p");
     }

@@ -87,6 +87,10 @@ impl Answer {
         self.simple(|text| text.line(line))
     }
 
+    pub fn table(self, write: impl FnOnce(&mut Text)) -> Answer {
+        self.form(Format::Table, write)
+    }
+
     pub fn fields(self, write: impl FnOnce(&mut Text)) -> Answer {
         self.form(Format::Fields, write)
     }
@@ -103,7 +107,7 @@ impl Answer {
     /// comma-separated line.
     pub fn rows(self, titles: &[&str], rows: &[Vec<String>]) -> Answer {
         let answer = self.simple(|text| rows.iter().for_each(|row| text.line(row.join(", "))));
-        answer.form(Format::Table, |text| text.bytes = table::draw(titles, rows).into())
+        answer.table(|text| text.bytes = table::draw(titles, rows).into())
     }
 
     pub fn print(self) -> Result<()> {

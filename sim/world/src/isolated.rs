@@ -115,20 +115,23 @@ impl IsolatedMachine {
         self.stop = Some(stop);
         let config = config.clone();
         let machine = self.machine.clone();
-        let mut rng = self.seed("exit").rng();
-        self.process = Process::start(async move {
-            let stop = Box::pin(stopped.map(drop));
-            let reason =
-                detcd_node::run_with(config, host, stop, Box::new(|replica| Box::new(PreviewCheck::new(replica))))
-                    .await;
+        let seed = self.seed("exit");
+        let exited = move |reason| {
             machine.net.kill(machine.ip);
-            machine.disk.kill(&mut rng);
+            machine.disk.kill(&mut seed.rng());
             let mut progress = progress.lock();
             progress.awaits_repair = matches!(reason, ExitReason::Repair);
             progress.end = Some(match reason {
                 ExitReason::Stopped | ExitReason::Repair => Ok(()),
                 ExitReason::Failed(failure) => Err(failure.to_string()),
             });
+        };
+        self.process = Process::start(async move {
+            let stop = Box::pin(stopped.map(drop));
+            let aborted = exited.clone();
+            Process::current().on_abort(move |failure| aborted(ExitReason::Failed(failure)));
+            let wrap = Box::new(|replica| Box::new(PreviewCheck::new(replica)) as _);
+            exited(detcd_node::run_with(config, host, stop, wrap).await);
         });
     }
 

@@ -189,6 +189,34 @@ fn a_bit_in_the_file_of_a_running_member_is_found_and_the_file_is_written_anew()
 }
 
 #[test]
+fn a_bit_in_a_value_that_only_the_file_has_is_never_served() {
+    let Some(mut cluster) = start(&[]) else { return };
+    let long = format!("a-long-value{}", "-".repeat(2_000));
+    let site = cluster.members[0].site();
+    runtime().block_on(conf_changes::put(&site, "long", long.clone().into())).expect("a put");
+    cluster.catch_up();
+    let member = cluster.member(2);
+    member.stop();
+    member.restart();
+    let read = |member: &Member| ctl(member, "get long --consistency=s --print-value-only --command-timeout=1s").stdout;
+    let right = read(member);
+    assert_eq!(right.trim_end(), long);
+    // The file may be replaced by a checkpoint just after the bit is flipped, and then the value is right again.
+    wait::until("the member has found the damage", || {
+        let db = snap_file(member, "db");
+        let place = places(&fs::read(&db).expect("a snapshot"), "a-long-value")[0];
+        File::options().write(true).open(db).and_then(|file| file.write_all_at(b"+", place + 99)).expect("a write");
+        let found = read(member);
+        assert!(found.is_empty() || found == right, "{found}");
+        member.wait_ended(Duration::from_millis(100)).is_some()
+    });
+    assert!(member.log_text().contains("does not match its checksum"), "{}", member.log_text());
+    member.set("auto-repair", "true");
+    member.restart();
+    assert_eq!(read(member), right);
+}
+
+#[test]
 fn a_member_with_a_damaged_file_starts_only_with_auto_repair() {
     let Some(mut cluster) = start(&[]) else { return };
     cluster.member(2).stop();

@@ -1,25 +1,15 @@
-//! A member that has accepted data under a memory limit must be able to load that data again under the same limit.
+//! Starting a member and copying its data need little more memory than running it.
 use detcd_node::proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
 };
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
-    clients::{
-        calls::{kv, maintenance_of, make_leader, runtime},
-        conf_changes,
-    },
+    clients::calls::{kv, maintenance_of, make_leader, runtime},
     cluster::Member,
     files, process, wait,
 };
-use std::{
-    fs,
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-    process::Command,
-    thread::sleep,
-    time::Duration,
-};
+use std::{fs, path::Path, process::Command};
 
 const KEYS: usize = 15_000;
 const VALUE_BYTES: usize = 10_000;
@@ -28,11 +18,9 @@ const PUTS_PER_TXN: usize = 50;
 /// normal operation.
 const RATIO_MAX: f64 = 1.15;
 
-/// Starts a cluster whose first member leads. Its `--snapshot-count` is so high that the number of log entries causes
-/// no checkpoint.
-fn start(binary: &Path, members: usize) -> Cluster {
+/// Starts a cluster whose first member leads.
+pub fn start(binary: &Path, members: usize) -> Cluster {
     let mut cluster = Cluster::prepare(binary, &Addresses::reserve(members));
-    cluster.members.iter_mut().for_each(|member| member.set("snapshot-count", "1000000"));
     cluster.start_all();
     if members > 1 {
         runtime().block_on(make_leader(&cluster, 0));
@@ -63,7 +51,7 @@ fn write(member: &Member, keys: usize, compacts: bool) -> Result<(), tonic::Stat
 }
 
 /// Returns the member's revision and the hash of its data.
-fn data(member: &Member) -> (i64, u32) {
+pub fn data(member: &Member) -> (i64, u32) {
     member.catch_up();
     let hashed = runtime().block_on(async { maintenance_of(member).await.hash_kv(HashKvRequest::default()).await });
     let hashed = hashed.expect("a hash").into_inner();
@@ -71,7 +59,7 @@ fn data(member: &Member) -> (i64, u32) {
 }
 
 /// Returns a field of `/proc/PID/status`, in KiB.
-fn status(member: &mut Member, field: &str) -> f64 {
+pub fn status(member: &mut Member, field: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{}/status", member.process_id())).expect("it runs");
     let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).expect("the field exists");
     line.trim_end_matches("kB").trim().parse().expect("a number")
@@ -153,46 +141,4 @@ fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
     assert_eq!(process::run(save, "", 4 * wait::BOUND).code, Some(0));
     source.add(cluster.member(0), "sending snapshots to a peer and a client");
     [peaks, source].into_iter().for_each(Peaks::check);
-}
-
-/// Returns a script that starts the daemon in a mount namespace with a fake cgroup, whose memory limit is `bytes`. The
-/// cgroup consists of ordinary files in `dir`, so the kernel does not enforce the limit.
-fn with_limit(dir: &Path, bytes: usize) -> PathBuf {
-    let place = dir.display();
-    let mount = |name| format!("mount --bind {place}/{name} /proc/$$/{name}");
-    let mounts = ["cgroup", "mountinfo"].map(mount).join(" && ");
-    let run = format!("sh -c '{mounts} && exec \"$0\" \"$@\"' {} \"$@\"", detcd().display());
-    let files = [
-        ("cgroup", "0::/".to_owned()),
-        ("mountinfo", format!("30 24 0:26 / {place} rw - cgroup2 cgroup2 rw")),
-        ("memory.max", bytes.to_string()),
-        ("detcd", format!("#!/bin/sh\nexec unshare --map-root-user --mount {run}")),
-    ];
-    files.iter().for_each(|(name, text)| fs::write(dir.join(name), format!("{text}\n")).expect("a file"));
-    fs::set_permissions(dir.join("detcd"), fs::Permissions::from_mode(0o755)).expect("a script can be executable");
-    dir.join("detcd")
-}
-
-#[test]
-#[cfg_attr(no_namespaces, ignore = "needs user namespaces")]
-fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
-    if etcd_is_under_test() {
-        return;
-    }
-    let dir = files::temp_dir();
-    // The data that this test writes takes half of this memory limit.
-    let binary = with_limit(dir.path(), KEYS * VALUE_BYTES);
-    let put = |member: &Member| runtime().block_on(conf_changes::put(&member.site(), "k", Vec::new()));
-
-    let alone = start(&binary, 1);
-    write(&alone.members[0], KEYS / 2, false).expect("the writes succeed");
-    // The member checks its memory once a second, so a false alarm would be raised during this wait.
-    sleep(Duration::from_secs(3));
-    put(&alone.members[0]).expect("a single member has room");
-
-    let pair = start(&binary, 2);
-    let is_full = |status: tonic::Status| status.message().contains("database space exceeded");
-    assert!(write(&pair.members[0], KEYS / 2, false).is_err_and(is_full), "two copies of this data would not fit");
-    wait::until("writes are rejected", || put(&pair.members[0]).is_err_and(is_full));
-    assert!(pair.members.iter().any(|member| member.log_text().contains("to load a leader's snapshot")));
 }

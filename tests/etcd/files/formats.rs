@@ -122,7 +122,7 @@ pub fn read(file: Bytes) -> (StateMachine, Status, Totals) {
         match reader.pull().expect("an undamaged file") {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),
             Next::Bucket(name) => status.bucket(name),
-            Next::Row { bucket, key, value } => {
+            Next::Row { bucket, key, value, .. } => {
                 status.row(bucket, key, value).expect("a valid row");
                 builder.row(bucket, key, value).expect("a valid row");
             }

@@ -126,6 +126,10 @@ impl File for BuggyFile {
         self.file.read_at(offset, len)
     }
 
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        self.file.read_now(offset, len, out)
+    }
+
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         self.file.write_at(offset, data)
     }

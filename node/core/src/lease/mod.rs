@@ -19,6 +19,8 @@ use crate::{
 
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
+/// The memory that a lease takes: its place among the leases, its deadline, and the first node of its set of keys.
+const LEASE_MEMORY_BYTES: u64 = 576;
 
 /// Returns the shortest TTL that a member grants, in seconds. As in etcd's `NewServer`, it is one and a half election
 /// timeouts.
@@ -64,6 +66,11 @@ impl Leases {
     /// count.
     pub fn bytes(&self) -> u64 {
         self.by_id.len() as u64 * LEASE_BYTES
+    }
+
+    /// Returns the bytes of memory that the leases take. Their keys are counted by the store.
+    pub fn memory_bytes(&self) -> u64 {
+        self.by_id.len() as u64 * LEASE_MEMORY_BYTES
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (LeaseId, &Lease)> {

@@ -1,17 +1,17 @@
 //! The [image](crate::image) of a store: its records in the order of history.
 use super::{
-    Fields, Position, Record, Store,
+    Fields, Footprint, Position, Record, Store,
     btree::{BTree, Builder},
 };
 use crate::image::{Image, ImageError, Reader, Writer};
 
 impl Image for Store {
     fn save(&self, out: &mut Writer<'_>) {
-        let Store { keys: _, log, revision, compacted, cleaned, cleaning, bytes } = self;
+        let Store { keys: _, log, revision, compacted, cleaned, cleaning, footprint } = self;
         out.list(log.len(), self.versions_from(Position::default()));
         [revision, compacted, cleaned].into_iter().for_each(|revision| revision.save(out));
         cleaning.save(out);
-        bytes.save(out);
+        footprint.stored.save(out);
     }
 
     fn load(bytes: &mut Reader<'_>) -> Result<Store, ImageError> {
@@ -21,7 +21,9 @@ impl Image for Store {
         }
         let mut keys = BTree::default();
         let mut log = Builder::default();
+        let mut footprint = Footprint::default();
         for record in records {
+            footprint += Footprint::of(&record);
             keys.insert(record.clone());
             log.push(record);
         }
@@ -32,7 +34,7 @@ impl Image for Store {
             compacted: bytes.load()?,
             cleaned: bytes.load()?,
             cleaning: bytes.load()?,
-            bytes: bytes.load()?,
+            footprint: Footprint { stored: bytes.load()?, ..footprint },
         })
     }
 }
@@ -41,7 +43,7 @@ impl Image for Record {
     fn save(&self, out: &mut Writer<'_>) {
         let Fields { key, value, position, created, version, lease, previous } = self.fields();
         out.bytes(key);
-        out.value(value);
+        value.with(|value| out.value(value));
         position.save(out);
         created.save(out);
         version.save(out);
@@ -52,7 +54,7 @@ impl Image for Record {
     fn load(bytes: &mut Reader<'_>) -> Result<Record, ImageError> {
         Ok(Record::new(&Fields {
             key: bytes.bytes()?,
-            value: bytes.bytes()?,
+            value: bytes.bytes()?.into(),
             position: bytes.load()?,
             created: bytes.load()?,
             version: bytes.load()?,

@@ -9,9 +9,12 @@
 //! - After the last compaction the history of a key must be complete: each version continues the one before it. etcd
 //!   compacts in the background and may stop halfway, so there may be older rows that the compaction should have
 //!   removed. The loader leaves them out.
+use std::sync::Arc;
+
 use super::{
-    Fields, Position, Record, RowKey, RowValue, Store,
+    Fields, Footprint, LONG_VALUE_BYTES, Position, Record, RowKey, RowValue, Store, Value, ValueFile,
     btree::{Builder, ByKey},
+    value::LongValue,
 };
 use crate::types::Revision;
 
@@ -30,8 +33,7 @@ const PREFIX_MAX: usize = 1 << 11;
 pub struct Loader {
     /// The records, in the order of history.
     records: Vec<Record>,
-    /// The size of all records, as [`Record::stored_bytes`] counts it.
-    bytes: u64,
+    footprint: Footprint,
 }
 
 /// A row that contradicts the other rows.
@@ -43,7 +45,9 @@ pub struct InvalidRow {
 
 impl Loader {
     /// Adds a row. Rows must come in ascending order of their keys, which is the order of history.
-    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    ///
+    /// `place` is the file with the row, and the offset of `value` in it. If it is given, a long value stays there.
+    pub fn row(&mut self, key: &[u8], value: &[u8], place: Option<(&Arc<dyn ValueFile>, u64)>) -> Result<(), String> {
         let (position, tombstone) = RowKey::parse(key)?;
         if self.records.last().is_some_and(|last| *last.position() >= position) {
             return Err("the row is not above the one before it".into());
@@ -52,8 +56,15 @@ impl Loader {
         check_row(position, tombstone, &row)?;
         let RowValue { key, created, version, value, lease, .. } = row;
         let previous = Position::default();
-        let record = Record::new(&Fields { key, value, position, created, version, lease, previous });
-        self.bytes += record.stored_bytes();
+        let fields = Fields { key, value: Value::Bytes(value), position, created, version, lease, previous };
+        let record = match place.filter(|_| value.len() >= LONG_VALUE_BYTES) {
+            Some((file, offset)) => {
+                let long = LongValue::in_file(file, offset + fields.value_offset(), value);
+                Record::new(&Fields { value: Value::Long(&long), ..fields })
+            }
+            None => Record::new(&fields),
+        };
+        self.footprint += Footprint::of(&record);
         self.records.push(record);
         Ok(())
     }
@@ -61,7 +72,7 @@ impl Loader {
     /// Builds the store from the collected rows. `compacted` is the revision of its last compaction, or
     /// [`NEVER_COMPACTED`](super::NEVER_COMPACTED).
     pub fn finish(self, compacted: Revision) -> Result<Store, InvalidRow> {
-        let Loader { records, bytes } = self;
+        let Loader { records, footprint } = self;
         let last = records.last().map_or(1, |record| record.position().main);
         // Create the sort entries only now that their number is known, because a growing `Vec` needs twice the memory.
         let entry = |(at, record): (usize, &Record)| SortEntry {
@@ -79,13 +90,13 @@ impl Loader {
             compacted,
             cleaned: compacted,
             revision: Revision(last.max(compacted.0)),
-            bytes,
+            footprint,
             ..Store::default()
         };
         let mut history = Builder::default();
         for (record, obsolete) in records.into_iter().zip(obsolete) {
             match obsolete {
-                true => store.bytes -= record.stored_bytes(),
+                true => store.footprint -= Footprint::of(&record),
                 false => history.push(record),
             }
         }
@@ -269,7 +280,7 @@ mod tests {
     fn load(rows: &[(Vec<u8>, Vec<u8>)], compacted: Revision) -> Result<Store, String> {
         let mut loader = Loader::default();
         for (key, value) in rows {
-            loader.row(key, value)?;
+            loader.row(key, value, None)?;
         }
         let store = loader.finish(compacted).map_err(|invalid| invalid.reason)?;
         store.check();
@@ -280,7 +291,7 @@ mod tests {
     fn row(main: i64, key: &str, created: i64, version: i64) -> (Vec<u8>, Vec<u8>) {
         let record = Record::new(&Fields {
             key: key.as_bytes(),
-            value: if version == 0 { b"" } else { b"v" },
+            value: Value::Bytes(if version == 0 { b"" } else { b"v" }),
             position: Position { main, sub: 0 },
             created: Revision(created),
             version,
@@ -349,7 +360,7 @@ mod tests {
                 *version += 1;
                 let created = 2 + keys.iter().position(|first| first == key).unwrap() as i64;
                 let (row, value) = row(2 + at as i64, std::str::from_utf8(key).unwrap(), created, *version);
-                loader.row(&row, &value).unwrap();
+                loader.row(&row, &value, None).unwrap();
             }
             let store = loader.finish(Revision(0)).unwrap();
             store.check();

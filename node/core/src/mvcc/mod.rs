@@ -3,7 +3,7 @@
 //! A record is one version of one key. Two persistent (structure-sharing) B-trees hold the same records: `keys` has the
 //! newest record of each key, and `log` has all records in the order of history. A clone of the [`Store`] is a
 //! consistent view and costs a few pointers. So readers work on a clone, and writers never wait for them. A record
-//! takes about 70 bytes in addition to its key and value.
+//! takes about 70 bytes in addition to its key and value. Long values move to the file of the next checkpoint.
 //!
 //! ```text
 //! keys:  a -> (4,0)      log: (2,0) a=1   <-.
@@ -22,13 +22,16 @@
 //! This module may use the basic types.
 mod btree;
 mod compact;
+mod footprint;
 mod image;
 mod key_list;
 mod key_order;
 mod load;
+pub mod prefixes;
 mod range;
 mod record;
 mod row;
+mod value;
 mod write;
 
 use std::{ops::Bound, sync::Arc};
@@ -36,15 +39,19 @@ use std::{ops::Bound, sync::Arc};
 use self::{
     btree::{BTree, ByKey, ByPosition},
     compact::Cleaning,
+    footprint::Footprint,
 };
 pub use btree::Cursor;
 pub use compact::HistoryHash;
+#[cfg(test)]
+pub(crate) use footprint::allocated;
 pub(crate) use key_list::{KeyList, SortedKeys};
 pub(crate) use key_order::{HEAD_BYTES, head_of};
 pub use load::{LOADER_BYTES, Loader};
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};
 pub use row::{RowKey, RowValue};
+pub use value::{LONG_VALUE_BYTES, Value, ValueFile, long_values_in_memory};
 pub use write::Writer;
 
 use crate::{error::RequestError, types::Revision};
@@ -80,7 +87,7 @@ pub struct Store {
     /// The revision of the last compaction whose obsolete records have all been removed.
     cleaned: Revision,
     cleaning: Option<Cleaning>,
-    bytes: u64,
+    footprint: Footprint,
 }
 
 impl Default for Store {
@@ -92,7 +99,7 @@ impl Default for Store {
             compacted: NEVER_COMPACTED,
             cleaned: NEVER_COMPACTED,
             cleaning: None,
-            bytes: 0,
+            footprint: Footprint::default(),
         }
     }
 }
@@ -113,9 +120,19 @@ impl Store {
         self.cleaned
     }
 
-    /// The size of all records, in bytes, as [`Record::stored_bytes`] counts it.
+    /// The approximate size of all records in etcd's backend, in bytes. This size counts toward the storage quota.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.footprint.stored
+    }
+
+    /// The memory that the store takes, in bytes, without the bytes of its long values. It includes the copies of keys
+    /// that leases hold.
+    pub fn memory_bytes(&self) -> u64 {
+        self.footprint.memory
+    }
+
+    pub fn has_long_values(&self) -> bool {
+        self.footprint.long_values > 0
     }
 
     /// The number of records, which are the versions of all keys.
@@ -193,12 +210,12 @@ impl Store {
     pub(crate) fn check(&self) {
         assert!(self.cleaned <= self.compacted && self.compacted <= self.revision);
         let mut newest = std::collections::BTreeMap::new();
-        let mut bytes = 0;
+        let mut footprint = Footprint::default();
         self.keys.check();
         self.log.check();
         for record in self.log.iter() {
             assert!(record.previous() < *record.position());
-            bytes += record.stored_bytes();
+            footprint += Footprint::of(record);
             if let Some(before) = newest.insert(record.key(), record) {
                 assert_eq!(*before.position(), record.previous(), "{record:?} does not link to the version before it");
                 assert!(
@@ -207,7 +224,7 @@ impl Store {
                 );
             }
         }
-        assert_eq!(bytes, self.bytes);
+        assert_eq!(footprint, self.footprint);
         assert!(newest.into_values().eq(self.keys.iter()), "keys must have the newest record of each key");
     }
 }

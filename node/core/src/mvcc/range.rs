@@ -187,7 +187,7 @@ impl Store {
         let compares_values = options.target == SortTarget::Value && range.end != RangeEnd::Single;
         // In the worst case these values hold all of the store's bytes. Few clients sort by value, so a tighter bound
         // is not worth computing.
-        let bytes = if compares_values { self.bytes as usize } else { 0 };
+        let bytes = if compares_values { self.bytes() as usize } else { 0 };
         self.records_read(range, options) + bytes / WORK_BYTES
     }
 
@@ -326,7 +326,7 @@ fn sort(records: &mut [Record], options: &RangeOptions) {
             SortTarget::Version => a.version().cmp(&b.version()),
             SortTarget::Created => a.created().cmp(&b.created()),
             SortTarget::Modified => a.modified().cmp(&b.modified()),
-            SortTarget::Value => a.value().cmp(b.value()),
+            SortTarget::Value => a.value().compare(b.value()),
         }
     };
     match (options.target, options.order) {

@@ -7,14 +7,19 @@
 //! The last three numbers are varints. The revision of creation is stored as the distance to the record's own revision.
 //! So these numbers take three bytes in most records. A record shares no memory with the request that wrote it.
 //!
-//! A put with `ignore_value` keeps the old value of its key, so a small transaction could copy gigabytes. To avoid
-//! these copies, the record of such a put refers to the record that owns the value.
+//! A long value is not part of that allocation, so that it can [move to a file](super::value). Several records may
+//! share it: a put with `ignore_value` keeps the old value of its key, and a small transaction would otherwise copy
+//! gigabytes.
 use std::fmt;
 
 use bytes::Bytes;
 use triomphe::{Arc, HeaderWithLength, ThinArc, UniqueArc};
 
-use super::Position;
+use super::{
+    Position,
+    footprint::allocated,
+    value::{LONG_VALUE_BYTES, LongValue, Value},
+};
 use crate::types::{LeaseId, Revision};
 
 /// One version of one key; see the module's documentation. A clone refers to the same allocation. A deletion is also a
@@ -22,25 +27,24 @@ use crate::types::{LeaseId, Revision};
 #[derive(Clone)]
 pub struct Record(ThinArc<Head, u8>);
 
-enum Head {
-    OwnValue(Place),
-    /// The head of a record that has no value of its own, and shares the value of the `Record` in the box. The box
-    /// keeps this variant from making the head of every record larger.
-    KeptValue(Box<(Place, Record)>),
+struct Head {
+    position: Position,
+    key_bytes: u32,
+    links: Links,
 }
 
-#[derive(Clone, Copy)]
-struct Place {
-    position: Position,
-    previous: Position,
-    key_bytes: u32,
+/// The position of the previous version, and the value if it is long. The box keeps the second variant from making the
+/// head of every record larger.
+enum Links {
+    Short(Position),
+    Long(Box<(Position, LongValue)>),
 }
 
 /// The content of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fields<'a> {
     pub key: &'a [u8],
-    pub value: &'a [u8],
+    pub value: Value<'a>,
     pub position: Position,
     /// The revision at which the key was created. A put after a deletion creates the key again.
     pub created: Revision,
@@ -53,94 +57,82 @@ pub struct Fields<'a> {
 
 /// The largest size of three varints.
 const NUMBERS_BYTES_MAX: usize = 30;
-/// A put with `ignore_value` copies the old value instead of sharing it if the value has at most this many bytes. Such
-/// a copy takes no more memory than a reference.
-const COPIED_BYTES_MAX: usize = 48;
 
 impl Record {
+    /// Makes a record. A [`Value::Long`] is shared, and any other value is copied.
     pub fn new(fields: &Fields<'_>) -> Record {
-        Record::with_head(fields, Head::OwnValue)
-    }
-
-    /// Makes a record from `fields`, whose value must equal this record's value. A long value is shared, not copied.
-    pub(super) fn with_same_value(&self, fields: &Fields<'_>) -> Record {
-        let owner = match &self.0.header.header {
-            _ if fields.value.len() <= COPIED_BYTES_MAX => return Record::new(fields),
-            Head::OwnValue(_) => self,
-            Head::KeptValue(kept) => &kept.1,
-        };
-        Record::with_head(&Fields { value: &[], ..*fields }, |place| Head::KeptValue(Box::new((place, owner.clone()))))
-    }
-
-    fn with_head(fields: &Fields<'_>, head: impl FnOnce(Place) -> Head) -> Record {
         let mut space = [0; NUMBERS_BYTES_MAX];
         let numbers = [fields.position.main.wrapping_sub(fields.created.0), fields.version, fields.lease.0];
         let len = numbers.into_iter().fold(0, |at, number| at + put_varint(number as u64, &mut space[at..]));
         let key_bytes = u32::try_from(fields.key.len()).expect("a key is smaller than a request, which is below 4 GiB");
-        let head = head(Place { position: fields.position, previous: fields.previous, key_bytes });
-        Record(allocate(head, [fields.key, &space[..len], fields.value]))
+        let long = |value| (Links::Long(Box::new((fields.previous, value))), &[][..]);
+        let (links, short) = match fields.value {
+            Value::Bytes(bytes) if bytes.len() < LONG_VALUE_BYTES => (Links::Short(fields.previous), bytes),
+            Value::Bytes(bytes) => long(LongValue::new(bytes)),
+            Value::Long(value) => long(value.clone()),
+        };
+        Record(allocate(Head { position: fields.position, key_bytes, links }, [fields.key, &space[..len], short]))
     }
 
     #[inline(always)]
     pub fn fields(&self) -> Fields<'_> {
-        let Place { position, previous, key_bytes } = *self.place();
+        let Head { position, key_bytes, ref links } = *self.head();
         let (key, mut rest) = self.0.slice.split_at(key_bytes as usize);
         let mut number = || take_varint(&mut rest) as i64;
         let [back, version, lease] = [number(), number(), number()];
         let created = Revision(position.main.wrapping_sub(back));
-        let value = match &self.0.header.header {
-            Head::OwnValue(_) => rest,
-            Head::KeptValue(kept) => kept.1.owned_value(),
+        let (previous, value) = match links {
+            Links::Short(previous) => (*previous, Value::Bytes(rest)),
+            Links::Long(long) => (long.0, Value::Long(&long.1)),
         };
         Fields { key, value, position, created, version, lease: LeaseId(lease), previous }
     }
 
-    /// Returns this record's value on behalf of another record that shares it. This function is kept out of line so
-    /// that its caller, [`Record::fields`], can be inlined.
-    #[cold]
-    #[inline(never)]
-    fn owned_value(&self) -> &[u8] {
-        self.fields().value
-    }
-
     /// Loads records into the CPU cache together, so that the cache misses overlap.
     pub(super) fn prefetch<'a>(records: impl IntoIterator<Item = &'a Record>) {
-        std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.place().key_bytes));
+        std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.head().key_bytes));
     }
 
     #[inline]
-    fn place(&self) -> &Place {
-        match &self.0.header.header {
-            Head::OwnValue(place) => place,
-            Head::KeptValue(kept) => &kept.0,
-        }
+    fn head(&self) -> &Head {
+        &self.0.header.header
     }
 
     pub fn key(&self) -> &[u8] {
-        &self.0.slice[..self.place().key_bytes as usize]
+        &self.0.slice[..self.head().key_bytes as usize]
     }
 
-    pub fn value(&self) -> &[u8] {
+    pub fn value(&self) -> Value<'_> {
         self.fields().value
     }
 
-    /// Returns the value without copying it. The returned `Bytes` keep the whole record alive.
+    /// Returns the value. It is not copied if it is in memory, and the returned `Bytes` then keep that memory alive.
     pub fn value_bytes(&self) -> Bytes {
-        struct Value(Record);
-        impl AsRef<[u8]> for Value {
+        struct Whole(Record);
+        impl AsRef<[u8]> for Whole {
             fn as_ref(&self) -> &[u8] {
-                self.0.value()
+                &self.0.0.slice
             }
         }
-        Bytes::from_owner(Value(self.clone()))
+        match self.value() {
+            Value::Bytes(short) => Bytes::from_owner(Whole(self.clone())).slice_ref(short),
+            Value::Long(long) => long.bytes(),
+        }
+    }
+
+    pub fn has_long_value(&self) -> bool {
+        matches!(self.head().links, Links::Long(_))
     }
 
     pub fn position(&self) -> &Position {
-        &self.place().position
+        &self.head().position
     }
 
     pub fn previous(&self) -> Position {
-        self.place().previous
+        match &self.head().links {
+            Links::Short(previous) => *previous,
+            Links::Long(long) => long.0,
+        }
     }
 
     pub fn created(&self) -> Revision {
@@ -156,11 +148,11 @@ impl Record {
     }
 
     pub fn modified(&self) -> Revision {
-        Revision(self.place().position.main)
+        Revision(self.head().position.main)
     }
 
     pub fn is_tombstone(&self) -> bool {
-        let mut numbers = &self.0.slice[self.place().key_bytes as usize..];
+        let mut numbers = &self.0.slice[self.head().key_bytes as usize..];
         take_varint(&mut numbers);
         numbers[0] == 0 && !self.is_bump()
     }
@@ -168,21 +160,24 @@ impl Record {
     /// Whether this is a bump record, which only raises the revision. Its key is empty, which no client can write. See
     /// [`super::row`].
     pub(super) fn is_bump(&self) -> bool {
-        self.place().key_bytes == 0
+        self.head().key_bytes == 0
     }
 
-    /// The approximate size of the record in etcd's backend, in bytes. This size counts toward the storage quota.
-    pub(super) fn stored_bytes(&self) -> u64 {
-        let Fields { key, value, .. } = self.fields();
-        (key.len() + value.len() + 64) as u64
+    /// The memory that the record takes, without the bytes of a long value.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        const LONG_BYTES: u64 = allocated(size_of::<(Position, LongValue)>()) + LongValue::REFERENCE_BYTES;
+        let own = allocated(2 * size_of::<usize>() + size_of::<Head>() + self.0.slice.len());
+        own + if self.has_long_value() { LONG_BYTES } else { 0 }
     }
 
     /// Sets `previous`. There must be no other reference to the record.
     pub(super) fn set_previous(&mut self, previous: Position) {
         self.0.with_arc_mut(|arc| {
             let record = Arc::get_mut(arc).expect("only the loader refers to the record");
-            let Head::OwnValue(place) = record.header_mut() else { unreachable!("a loaded record has its value") };
-            place.previous = previous;
+            match &mut record.header_mut().links {
+                Links::Short(own) => *own = previous,
+                Links::Long(long) => long.0 = previous,
+            }
         });
     }
 }
@@ -256,17 +251,18 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_returns_the_fields_it_was_created_with(
-            (key, value) in (vec(any::<u8>(), 0..40), vec(any::<u8>(), 0..300)),
+            (key, value) in (vec(any::<u8>(), 0..40), vec(any::<u8>(), 0..2 * LONG_VALUE_BYTES)),
             (position, previous, later) in (position(), position(), position()),
             [created, version, lease] in any::<[i64; 3]>(),
         ) {
-            let (key, value) = (&key[..], &value[..]);
+            let key = &key[..];
+            let value = Value::Bytes(&value);
             let (created, lease) = (Revision(created), LeaseId(lease));
             let fields = Fields { key, value, position, created, version, lease, previous };
             let mut record = Record::new(&fields);
             prop_assert_eq!(record.fields(), fields);
             prop_assert_eq!((record.key(), record.value()), (key, value));
-            prop_assert_eq!(record.clone().value_bytes(), value);
+            prop_assert_eq!(record.clone().value_bytes(), value.to_vec());
             record.set_previous(later);
             prop_assert_eq!(record.fields(), Fields { previous: later, ..fields });
         }
@@ -274,17 +270,13 @@ mod tests {
 
     #[test]
     fn a_long_value_that_is_kept_is_not_copied() {
-        for (len, is_shared) in [(COPIED_BYTES_MAX, false), (COPIED_BYTES_MAX + 1, true)] {
+        for (len, is_shared) in [(LONG_VALUE_BYTES - 1, false), (LONG_VALUE_BYTES, true)] {
             let value = vec![7; len];
-            let version = |version| Fields { key: b"key", value: &value, version, ..Fields::default() };
-            let first = Record::new(&version(1));
-            let address = first.value().as_ptr();
-            let second = first.with_same_value(&version(2));
-            let third = second.with_same_value(&version(3));
-            assert_eq!(ThinArc::strong_count(&second.0), 1, "records form no chain");
-            assert_eq!(third.value().as_ptr() == address, is_shared);
-            drop((first, second));
-            assert_eq!(third.fields(), version(3));
+            let first = Record::new(&Fields { key: b"key", value: Value::Bytes(&value), ..Fields::default() });
+            let second = Record::new(&Fields { version: 2, ..first.fields() });
+            assert_eq!(second.value_bytes().as_ptr() == first.value_bytes().as_ptr(), is_shared);
+            drop(first);
+            assert_eq!(second.value_bytes(), value);
         }
     }
 

@@ -12,11 +12,11 @@
 //! A bump record is an exception. When a snapshot is restored with `--bump-revision`, etcd adds a row without a value
 //! that only raises the revision. In the store it is a record with an empty key, as in etcd. No client can write an
 //! empty key.
-use std::ops::Deref;
+use std::{ops::Deref, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Fields, Position, Record};
+use super::{Fields, Position, Record, Value, ValueFile};
 use crate::{
     proto::{mvccpb::KeyValue, wire, wire::Inexact},
     types::{LeaseId, Revision},
@@ -89,6 +89,16 @@ impl Record {
         if self.is_tombstone() { wire::put_bytes(KeyValue::KEY, self.key(), out) } else { self.fields().put_proto(out) }
     }
 
+    /// Moves a long value to a file that has the value of this record's row at `offset`, or else to memory.
+    pub(crate) fn move_value_to(&self, file: &Arc<dyn ValueFile>, offset: Option<u64>) {
+        let fields = self.fields();
+        match (fields.value, offset) {
+            (Value::Long(value), Some(offset)) => value.move_to(file, offset + fields.value_offset()),
+            (Value::Long(value), None) => value.move_to_memory(),
+            (Value::Bytes(_), _) => {}
+        }
+    }
+
     pub fn to_proto(&self) -> KeyValue {
         let Fields { key, created, version, lease, .. } = self.fields();
         KeyValue {
@@ -107,7 +117,13 @@ impl Fields<'_> {
     /// The size of the encoding, in bytes.
     pub fn proto_len(&self) -> usize {
         let numbers = self.numbers().iter().map(|(field, number)| wire::number_len(*field, *number)).sum::<usize>();
-        numbers + wire::bytes_len(KeyValue::KEY, self.key) + wire::bytes_len(KeyValue::VALUE, self.value)
+        let value = if self.value.is_empty() { 0 } else { wire::delimited_len(KeyValue::VALUE, self.value.len()) };
+        numbers + wire::bytes_len(KeyValue::KEY, self.key) + value
+    }
+
+    /// The offset of the value's bytes in the encoding. Only the lease follows them.
+    pub(super) fn value_offset(&self) -> u64 {
+        (self.proto_len() - wire::number_len(KeyValue::LEASE, self.lease.0 as u64) - self.value.len()) as u64
     }
 
     /// Appends the encoding to `out`.
@@ -115,7 +131,10 @@ impl Fields<'_> {
         wire::put_bytes(KeyValue::KEY, self.key, out);
         let [created, modified, version, lease] = self.numbers();
         [created, modified, version].into_iter().for_each(|(field, number)| wire::put_number(field, number, out));
-        wire::put_bytes(KeyValue::VALUE, self.value, out);
+        if !self.value.is_empty() {
+            wire::put_prefix(KeyValue::VALUE, self.value.len(), out);
+            self.value.put(out);
+        }
         wire::put_number(lease.0, lease.1, out);
     }
 
@@ -181,7 +200,7 @@ mod tests {
         (vec(any::<u8>(), 1..200), position, rest).prop_map(|(key, position, rest)| {
             let (value, created, version, lease) = rest.unwrap_or_default();
             let (created, lease, previous) = (Revision(created), LeaseId(lease), Position::default());
-            Record::new(&Fields { key: &key, value: &value, position, created, version, lease, previous })
+            Record::new(&Fields { key: &key, value: Value::Bytes(&value), position, created, version, lease, previous })
         })
     }
 

@@ -1,5 +1,5 @@
 //! Writes to the store: all changes of one transaction share one revision.
-use super::{Fields, KeyRange, Position, Record, Store};
+use super::{Fields, Footprint, KeyRange, Position, Record, Store, Value};
 use crate::types::{LeaseId, Revision};
 
 /// A transaction that is being written. If it changes nothing, the store's revision stays the same.
@@ -18,19 +18,15 @@ impl Record {
     fn after(before: Option<&Record>, key: &[u8], value: Option<&[u8]>, lease: LeaseId, position: Position) -> Record {
         assert!(!key.is_empty(), "an empty key must be rejected before");
         let old = before.map(Record::fields).unwrap_or_default();
-        let fields = Fields {
+        Record::new(&Fields {
             key,
-            value: value.unwrap_or(old.value),
+            value: value.map_or(old.value, Value::Bytes),
             position,
             created: if old.version == 0 { Revision(position.main) } else { old.created },
             version: old.version + 1,
             lease,
             previous: old.position,
-        };
-        match before.filter(|_| value.is_none()) {
-            Some(before) => before.with_same_value(&fields),
-            None => Record::new(&fields),
-        }
+        })
     }
 
     /// Returns a tombstone at `position` that marks this record's key as deleted.
@@ -72,7 +68,7 @@ impl Writer<'_> {
     }
 
     fn add(&mut self, record: Record) -> Option<Record> {
-        self.store.bytes += record.stored_bytes();
+        self.store.footprint += Footprint::of(&record);
         let replaced = self.store.keys.insert(record.clone());
         self.store.log.insert(record.clone());
         self.changes.push(record);
@@ -87,13 +83,13 @@ impl Writer<'_> {
     /// Like [`Writer::delete`], but only for the keys that `chooses` accepts. `chooses` is called in key order.
     pub fn delete_chosen(&mut self, range: &KeyRange, mut chooses: impl FnMut(&Record) -> bool) -> usize {
         let first = self.changes.len();
-        let mut bytes = 0;
+        let mut footprint = Footprint::default();
         for record in self.store.live(range).filter(|record| chooses(record)) {
             let tombstone = record.tombstone(self.next());
-            bytes += tombstone.stored_bytes();
+            footprint += Footprint::of(&tombstone);
             self.changes.push(tombstone);
         }
-        self.store.bytes += bytes;
+        self.store.footprint += footprint;
         self.store.keys.insert_ascending(self.changes[first..].iter().cloned());
         self.store.log.append(self.changes[first..].iter().cloned());
         self.changes.len() - first

@@ -45,8 +45,8 @@ impl DigestBuilder {
             .number(created.0 as u64)
             .number(version as u64)
             .number(lease.0 as u64)
-            .bytes(key)
-            .bytes(value);
+            .bytes(key);
+        value.with(|value| self.bytes(value));
     }
 
     pub fn alarm(&mut self, Alarm { kind, member }: Alarm) {

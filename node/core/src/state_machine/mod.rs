@@ -183,6 +183,12 @@ impl StateMachine {
         self.applied
     }
 
+    /// The memory that a copy of this state machine takes once it is loaded from a file, in bytes. Users and roles are
+    /// not counted.
+    pub fn memory_bytes(&self) -> u64 {
+        self.store.memory_bytes() + self.leases.memory_bytes()
+    }
+
     pub fn applied_term(&self) -> Term {
         self.applied_term
     }

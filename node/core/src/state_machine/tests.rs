@@ -50,8 +50,8 @@ fn run(commands: Vec<Command>) -> (StateMachine, AppliedEntry) {
     (state_machine, last.expect("at least one command"))
 }
 
-fn value<'a>(state_machine: &'a StateMachine, key: &str) -> Option<&'a [u8]> {
-    state_machine.store.get(key.as_bytes()).map(|record| record.value())
+fn value(state_machine: &StateMachine, key: &str) -> Option<Bytes> {
+    state_machine.store.get(key.as_bytes()).map(|record| record.value_bytes())
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_put_after_a_deletion_in_one_transaction_creates_the_key_again() {
         Txn { success: vec![Op::Delete(delete("b", RangeEnd::Unbounded)), Op::Put(put("c", "new"))], ..Txn::default() };
     let (state_machine, _) = run(vec![Command::Put(put("c", "old")), Command::Txn(txn)]);
     let record = state_machine.store.get(b"c").unwrap();
-    assert_eq!((record.version(), record.created(), record.value()), (1, Revision(3), &b"new"[..]));
+    assert_eq!((record.version(), record.created(), record.value_bytes()), (1, Revision(3), "new".into()));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn ignore_value_fails_if_the_same_transaction_deleted_the_key() {
     let run_txn = |ops: &Vec<Op>| {
         let txn = Txn { success: ops.clone(), ..Txn::default() };
         let (state_machine, outcome) = run(vec![Command::Put(put("c", "old")), Command::Txn(txn)]);
-        assert_eq!(value(&state_machine, "c"), Some(&b"old"[..]));
+        assert_eq!(value(&state_machine, "c"), Some("old".into()));
         assert_eq!(state_machine.store.revision(), Revision(2));
         outcome.result
     };
@@ -128,7 +128,7 @@ fn operations_see_earlier_writes_of_their_transaction_and_share_a_revision() {
     assert_eq!(responses.iter().map(|r| r.revision.0).collect::<Vec<_>>(), [1, 2, 2]);
     let Response::Txn { responses: inner, .. } = &responses[2].response else { panic!() };
     let Response::Range { result, .. } = &inner[1].response else { panic!() };
-    assert_eq!(result.records[0].value(), b"1");
+    assert_eq!(result.records[0].value_bytes(), "1");
     assert_eq!(outcome.changes.len(), 2);
     assert_eq!(state_machine.store.revision(), Revision(2));
 }
@@ -233,7 +233,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     ]);
     let deleted: Vec<_> = outcome.changes.iter().map(|record| record.key()).collect();
     assert_eq!(deleted, [b"a", b"c"]);
-    assert_eq!(value(&state_machine, "b"), Some(&b"free"[..]));
+    assert_eq!(value(&state_machine, "b"), Some("free".into()));
     assert_eq!(state_machine.store.revision(), Revision(6));
     let (_, outcome) = run(vec![leased("a")]);
     assert_eq!(outcome.result, Err(RequestError::LeaseNotFound));

@@ -36,7 +36,7 @@ fn read(file: &Bytes) -> Result<(Content, Status, Totals), Damage> {
                 status.bucket(name);
                 content.insert(name.to_vec(), Vec::new());
             }
-            Next::Row { bucket, key, value } => {
+            Next::Row { bucket, key, value, .. } => {
                 let added = status.row(bucket, key, value);
                 added.map_err(|error| Damage { offset: 0, reason: error.to_string() })?;
                 content.get_mut(bucket).expect("a row follows its bucket").push((key.to_vec(), value.to_vec()));

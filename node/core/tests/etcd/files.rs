@@ -113,7 +113,7 @@ pub fn keys(state_machine: &StateMachine) -> Value {
     let show = |record: &Record| {
         json!({
             "key": String::from_utf8_lossy(record.key()),
-            "value_base64": base64(record.value()),
+            "value_base64": base64(&record.value_bytes()),
             "create_revision": record.created().0,
             "mod_revision": record.modified().0,
             "version": record.version(),

@@ -216,7 +216,7 @@ fn show_record(record: &Record) -> String {
     let at = record.modified();
     match record.is_tombstone() {
         true => format!("delete {} @{at}", text(record.key())),
-        false => format!("put {}={} @{at}", text(record.key()), text(record.value())),
+        false => format!("put {}={} @{at}", text(record.key()), text(&record.value_bytes())),
     }
 }
 

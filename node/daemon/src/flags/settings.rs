@@ -3,7 +3,8 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use detcd_core::limits::{self, Limits};
 use detcd_node::config::{
-    ClusterState, Config, CorruptionChecks, KeepAlive, RECORDINGS_DIR, Retention, WebAccess, parse_duration,
+    ClusterState, Config, CorruptionChecks, KeepAlive, RECORDINGS_DIR, Retention, SlowRequests, WebAccess,
+    parse_duration,
 };
 
 use super::{
@@ -84,6 +85,7 @@ impl Values {
             snapshots_kept: self.kept("max-snapshots")?,
             checkpoint_bytes: limits::CHECKPOINT_BYTES,
             checkpoint_entries: self.checkpoint_entries()?,
+            slow_requests: self.slow_requests(),
             limits: Limits::DEFAULT,
             extensive_metrics: self.extensive_metrics(),
             features: self.features()?,
@@ -203,6 +205,20 @@ impl Values {
 
     /// Returns the interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is
     /// 100 ms.
+    fn slow_requests(&mut self) -> SlowRequests {
+        // These flags only affect the log, so a wrong value does not keep the member from starting.
+        let mut time = |name, default| match self.time(name) {
+            Ok(0) => default,
+            Ok(ms) => Duration::from_millis(ms),
+            Err(error) => {
+                self.warnings.push(format!("{error}, so it has no effect"));
+                default
+            }
+        };
+        let SlowRequests { read, any } = SlowRequests::default();
+        SlowRequests { read: time("warning-apply-duration", read), any: time("warning-unary-request-duration", any) }
+    }
+
     fn watch_progress_ms(&self) -> Result<u64> {
         let ms = self.time("watch-progress-notify-interval")?;
         Ok(if ms == 0 { limits::WATCH_PROGRESS_MS } else { ms.max(100) })

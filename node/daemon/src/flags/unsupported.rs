@@ -46,10 +46,8 @@ const SUBJECTS: &[Subject] = &[
         ],
     ),
     ignored(
-        "warnings and tracing",
+        "tracing",
         &[
-            ("warning-apply-duration", "100ms"),
-            ("warning-unary-request-duration", "300ms"),
             ("enable-distributed-tracing", "false"),
             ("distributed-tracing-address", "localhost:4317"),
             ("distributed-tracing-instance-id", ""),

@@ -178,7 +178,7 @@ pub const FLAGS: &[Flag] = &[
     number(
         "snapshot-count",
         "",
-        "number of log entries between two snapshots to disk; by default their total size decides",
+        "fewest log entries between two snapshots to disk; a store above 1 MiB also waits for log of a quarter of its size",
     ),
     number("max-snapshots", "5", "number of snapshot files to keep; 0 keeps all"),
     number("max-wals", "5", "number of WAL files to keep; 0 keeps all"),
@@ -229,6 +229,8 @@ pub const FLAGS: &[Flag] = &[
         "false",
         "has no effect, because lease checkpoints are always persistent",
     ),
+    duration("warning-apply-duration", "100ms", "time after which a read is logged as slow"),
+    duration("warning-unary-request-duration", "300ms", "time after which any request is logged as slow"),
     duration("watch-progress-notify-interval", "10m", "time between two progress notifications of an idle watch"),
     number(
         "connection-threads",

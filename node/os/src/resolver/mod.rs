@@ -23,9 +23,10 @@ unsafe extern "C" {
 }
 
 /// Looks up the SRV records of `name`. Returns their priorities and `host:port` targets, sorted by priority and then by
-/// target.
+/// target. A record with the target `.` names no host (RFC 2782), and is left out.
 pub async fn services(name: &str) -> io::Result<Vec<(u16, String)>> {
     let mut found = records(name, TYPE::SRV, |record| match record {
+        RData::SRV(service) if service.target.get_labels().is_empty() => None,
         RData::SRV(service) => Some((service.priority, format!("{}:{}", service.target, service.port))),
         _ => None,
     })

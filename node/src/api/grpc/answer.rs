@@ -6,7 +6,7 @@ use std::{collections::VecDeque, vec};
 
 use bytes::Bytes;
 use detcd_core::{
-    mvcc::{Fields, RangeResult, Record},
+    mvcc::{Fields, RangeResult, Record, Value},
     state_machine::{OpResponse, Response},
 };
 use prost::Message as _;
@@ -58,7 +58,7 @@ impl Records {
     /// only.
     fn fields<'a>(&self, record: &'a Record) -> Fields<'a> {
         let fields = record.fields();
-        if self.keys_only { Fields { value: &[], ..fields } } else { fields }
+        if self.keys_only { Fields { value: Value::default(), ..fields } } else { fields }
     }
 
     /// Returns the encoded size of one record in bytes, including its protobuf tag and length prefix.

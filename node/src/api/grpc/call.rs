@@ -53,6 +53,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     };
     let request = shortened(request, api.message_bytes_max, &api.decoders);
     let may_wait_twice = method.is_some_and(Method::is_unary) && may_wait_twice(&api, &request);
+    let api_of_log = method.filter(|method| is_logged_here(*method)).map(|method| (api.clone(), method));
+    let _logged = api_of_log.as_ref().map(|(api, method)| api.logged(method.path()));
     let response = if may_wait_twice { in_one_timeout(api, request) } else { call_service(api, request) };
     let response = match timeout {
         None => response.await,
@@ -69,13 +71,21 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     }
 }
 
+/// Returns whether [`answer`] logs the calls of this method. The service KV logs its own calls, with their keys. Locks
+/// and elections are not logged, because their calls are meant to wait.
+fn is_logged_here(method: Method) -> bool {
+    let others = ["/etcdserverpb.KV/", "/v3lockpb.", "/v3electionpb."];
+    !others.iter().any(|start| method.path().starts_with(start)) && method.is_unary()
+}
+
 /// Returns whether the call may have to wait twice: first until this newly started member learns of a leader, and then
 /// for a quorum. Always false for `Lock` and `Campaign`, which have no timeout.
 fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
     let path = request.uri().path();
     !api.overview.has_known_leader()
         && request.headers().get("hasleader").is_some_and(|value| value == "true")
-        && !["etcdserverpb.Cluster", "etcdserverpb.Maintenance", "detcdpb.Repair"].contains(&service_of(path))
+        && !["etcdserverpb.Cluster", "etcdserverpb.Maintenance", "detcdpb.Repair", "detcdpb.Usage"]
+            .contains(&service_of(path))
         && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&path)
 }
 
@@ -126,6 +136,7 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
         "etcdserverpb.Lease" => Box::pin(api.lease(request)),
         "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),
         "detcdpb.Repair" => Box::pin(async move { api.repair(request).await }),
+        "detcdpb.Usage" => Box::pin(async move { api.usage(request).await }),
         "v3lockpb.Lock" => Box::pin(
             LockServer::from_arc(api)
                 .max_decoding_message_size(bytes_max)

@@ -7,9 +7,8 @@ use tonic::{Code, Status};
 
 use crate::metrics::Method;
 
-/// The name of detcd's repair service. etcd does not have it, so it is the only service that is missing from the
-/// metrics' list of methods.
-const REPAIR: &str = "detcdpb.Repair";
+/// The services that etcd does not have. Only these are missing from the metrics' list of methods.
+const OWN_SERVICES: [&str; 2] = ["detcdpb.Repair", "detcdpb.Usage"];
 pub const CONTENT_TYPE: &str = "application/grpc";
 
 /// Returns the error with which grpc-go would reject this request before any handler runs, or `None` if grpc-go would
@@ -19,7 +18,7 @@ pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status
         let path = request.uri().path();
         // These error texts are the same as in grpc-go's `Server.handleStream`.
         let text = match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
-            Some((REPAIR, _)) => return None,
+            Some((service, _)) if OWN_SERVICES.contains(&service) => return None,
             Some((service, name)) if Method::has_service(service) => {
                 format!("unknown method {name} for service {service}")
             }

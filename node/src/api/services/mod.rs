@@ -12,4 +12,5 @@ mod lock;
 mod maintenance;
 mod repair;
 mod subscription;
+mod usage;
 mod watch;

@@ -1,14 +1,16 @@
 //! Loads `db`, the backend file of a snapshot, into a state machine, on a blocking thread and without the whole file in
-//! memory.
+//! memory. Long values stay in the file.
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::RangeInclusive,
     path::Path,
+    sync::Arc,
 };
 
 use bytes::Bytes;
 use detcd_core::{
     format::bbolt::{self, CHECKSUM_PLACE, Next, Reader},
+    mvcc::ValueFile,
     state_machine::{
         StateMachine,
         backend::{BackendError, Builder, hex},
@@ -17,7 +19,7 @@ use detcd_core::{
 };
 use futures::future::{join_all, join3};
 
-use super::Checksum;
+use super::{Checksum, values};
 use crate::{
     error::Failure,
     long_work::background,
@@ -51,6 +53,7 @@ pub struct Loaded {
 struct Parser {
     reader: Reader,
     builder: Builder,
+    values: Arc<dyn ValueFile>,
     chunks: Chunks,
     transaction: u64,
 }
@@ -89,7 +92,7 @@ pub async fn load(disk: &dyn Disk, path: &Path) -> Result<Loaded, Failure> {
     let file_bytes = file.len().await.map_err(|error| failed("read", path, error))?;
     let mut sum = FileChecksum::default();
     let Parsed { state_machine, is_of_running_member, used_bytes, transaction } =
-        parse(&*file, file_bytes, path, &mut sum).await?;
+        parse(&file, file_bytes, path, &mut sum).await?;
     let unchecked = check_sum(&*file, path, sum, used_bytes, transaction).await?;
     Ok(Loaded { state_machine, is_of_running_member, unchecked })
 }
@@ -147,9 +150,10 @@ struct Parsed {
 
 /// Parses a file. Three things happen at the same time: rows are parsed, the checksum of earlier chunks is computed,
 /// and, if the parser has read the file in order so far, the next chunks are read ahead.
-async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChecksum) -> Result<Parsed, Failure> {
+async fn parse(file: &Arc<dyn File>, file_bytes: u64, path: &Path, sum: &mut FileChecksum) -> Result<Parsed, Failure> {
     let failure = |error: ParseError| Failure::DamagedFile { path: path.to_owned(), reason: error.to_string() };
-    let mut parser = Box::new(Parser::new(file_bytes));
+    let mut parser = Box::new(Parser::new(file_bytes, values::of(file.clone(), path)));
+    let file = &**file;
     let mut last = None;
     let mut next: Vec<u64> = Vec::new();
     loop {
@@ -184,7 +188,7 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
         }
         sum.add_chunks(&chunks.kept, parser.reader.used_bytes());
     }
-    let Parser { reader, builder, transaction, chunks } = *parser;
+    let Parser { reader, builder, transaction, chunks, .. } = *parser;
     let used_bytes = reader.used_bytes();
     sum.add_chunks(&chunks.kept, used_bytes);
     drop(chunks);
@@ -261,17 +265,12 @@ impl FileChecksum {
 }
 
 impl Parser {
-    fn new(file_bytes: u64) -> Parser {
+    fn new(file_bytes: u64, values: Arc<dyn ValueFile>) -> Parser {
         Parser {
             reader: Reader::new(file_bytes),
             builder: Builder::default(),
-            chunks: Chunks {
-                file_bytes,
-                limit: CHUNKS_KEPT,
-                kept: BTreeMap::new(),
-                order: VecDeque::new(),
-                needed: 0..=0,
-            },
+            values,
+            chunks: Chunks::new(file_bytes),
             transaction: 0,
         }
     }
@@ -281,7 +280,9 @@ impl Parser {
             let next = self.reader.pull().map_err(|damage| ParseError::File(damage.to_string()))?;
             match next {
                 Next::Bucket(_) => {}
-                Next::Row { bucket, key, value } => self.builder.row(bucket, key, value)?,
+                Next::Row { bucket, key, value, offset } => {
+                    self.builder.row_at(bucket, key, value, Some((&self.values, offset)))?;
+                }
                 Next::End(totals) => {
                     self.transaction = totals.transaction;
                     return Ok(ParserStatus::End);
@@ -296,6 +297,10 @@ impl Parser {
 }
 
 impl Chunks {
+    fn new(file_bytes: u64) -> Chunks {
+        Chunks { file_bytes, limit: CHUNKS_KEPT, kept: BTreeMap::new(), order: VecDeque::new(), needed: 0..=0 }
+    }
+
     /// Returns a slice of the file. If a chunk of it is not in memory, the error is that chunk's offset.
     fn slice(&mut self, offset: u64, len: usize) -> Result<Bytes, u64> {
         let chunk_of = |at: u64| at / CHUNK_BYTES * CHUNK_BYTES;
@@ -338,8 +343,6 @@ impl Chunks {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use detcd_core::{replica::Snapshot, types::Index};
     use parking_lot::Mutex;
 
@@ -379,14 +382,14 @@ mod tests {
         let file = file_of(snapshot_with(few().chain([value.clone()]).chain(few()))).await;
         let (chunks, memory) = (file.len().div_ceil(CHUNK_BYTES as usize), memory(file));
         let loaded = load(&memory, Path::new(PATH)).await.map_err(|failure| failure.to_string()).unwrap();
-        assert_eq!(loaded.state_machine.store.get(b"key 5001").expect("the key exists").value(), value);
+        assert_eq!(loaded.state_machine.store.get(b"key 5001").expect("the key exists").value_bytes(), value);
         let reads = memory.reads.lock().len();
         assert!(reads <= chunks + 3, "{reads} reads of {chunks} chunks");
     }
 
     #[test]
     fn chunks_that_are_read_ahead_never_replace_needed_ones() {
-        let mut chunks = Parser::new(300 * CHUNK_BYTES).chunks;
+        let mut chunks = Chunks::new(300 * CHUNK_BYTES);
         chunks.keep(0, vec![1; CHUNK_BYTES as usize].into());
         assert_eq!(chunks.slice(CHUNK_BYTES - 1, 2), Err(CHUNK_BYTES));
         (100..300).for_each(|number| chunks.keep(number * CHUNK_BYTES, Bytes::new()));

@@ -20,6 +20,7 @@
 //!   have the name `INDEX.snap.db`. All files with the same name `TERM-INDEX.snap` have the same content.
 //!
 //! The directory and `db` stay locked while the member runs, as in etcd.
+mod backup;
 mod earlier;
 mod encoder;
 mod file;
@@ -27,6 +28,7 @@ mod load;
 pub mod receive;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::{
     collections::BTreeSet,
@@ -42,7 +44,7 @@ use std::{
 use detcd_core::{
     format::snap,
     replica::{LogStart, Snapshot, SnapshotFileError, SnapshotRecord},
-    state_machine::{StateMachine, membership::Configuration, v2store},
+    state_machine::{StateMachine, backend::View, membership::Configuration, v2store},
     types::Index,
 };
 use parking_lot::Mutex;
@@ -50,6 +52,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use self::file::NewFile;
 pub use self::{
+    backup::Backup,
     encoder::SnapshotEncoder,
     file::Checksum,
     load::Loaded,
@@ -83,6 +86,8 @@ struct Shared {
     claims_to_be_complete: AtomicBool,
     /// See [`Snapshots::is_damaged`].
     is_damaged: AtomicBool,
+    /// See [`Snapshots::set_urgent`].
+    is_urgent: AtomicBool,
     /// The lock that a task holds from its first rename until it has synced the directory. Without it, one task's
     /// failed sync could lose the renames of another task, and that task's own sync would not write them again.
     renaming: AsyncMutex<()>,
@@ -118,6 +123,7 @@ impl Snapshots {
             index_in_use: AtomicU64::default(),
             claims_to_be_complete: AtomicBool::default(),
             is_damaged: AtomicBool::default(),
+            is_urgent: AtomicBool::default(),
             renaming: AsyncMutex::default(),
             received: Mutex::default(),
             temporary_names: AtomicU64::default(),
@@ -340,7 +346,13 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Writes a checkpoint's files under temporary names and syncs them. Removes them if that fails.
+    /// Says whether a checkpoint must be written without pauses, because new values fill the memory meanwhile.
+    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+        self.shared.is_urgent.store(is_urgent, Relaxed);
+    }
+
+    /// Writes a checkpoint's files under temporary names and syncs them. Removes them if that fails. If the member
+    /// keeps running, the long values of the snapshot are read from the new file afterwards.
     ///
     /// With a `clock`, the write is throttled: after each chunk it pauses for as long as the chunk took. Pass `None`
     /// for the last checkpoint before the member stops.
@@ -365,6 +377,7 @@ impl Snapshots {
         let record = record_of(state_machine);
         let snap_bytes = snap_file(state_machine, &record);
         let is_last = clock.is_none();
+        let to_move = (!is_last && state_machine.store.has_long_values()).then(|| state_machine.clone());
         let mut encoder = match is_last {
             true => SnapshotEncoder::of_stopping_member(snapshot).await,
             false => SnapshotEncoder::of(snapshot).await,
@@ -376,6 +389,7 @@ impl Snapshots {
         while let Some(chunk) = if is_last { encoder.next_and_go_on().await } else { encoder.next().await } {
             file.append(chunk).await?;
             if file.len() < encoder.total_len()
+                && !self.shared.is_urgent.load(Relaxed)
                 && let (Some(clock), Some(before)) = (clock, begun)
             {
                 clock.sleep(clock.now().saturating_sub(before).min(PAUSE_MAX)).await;
@@ -384,6 +398,11 @@ impl Snapshots {
         }
         file.finish().await?;
         self.write_small(&snap, snap_bytes).await?;
+        if let Some(state_machine) = to_move {
+            // Open the file again, so that the values do not keep the lock of a writer.
+            let values = values::of(self.disk.open(&db, Open::Read).await?, &db);
+            background::run(move || View::of_running_member(state_machine).move_values_to(&values)).await;
+        }
         Ok(Written { record, db, snap, is_last })
     }
 

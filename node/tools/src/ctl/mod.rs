@@ -18,7 +18,7 @@ mod status;
 mod watcher;
 
 use self::commands::{
-    access, check, endpoint, kv, lease, lock_elect, maintenance, member, mirror, snapshot, txn, watch,
+    access, check, endpoint, kv, lease, lock_elect, maintenance, member, mirror, snapshot, top, txn, watch,
 };
 use crate::{
     command::{Command, group},
@@ -50,6 +50,7 @@ pub static ETCDCTL: Command = group(
         access::ROLE,
         mirror::MAKE_MIRROR,
         check::CHECK,
+        top::TOP,
         completion::COMPLETION,
         help::VERSION,
     ],

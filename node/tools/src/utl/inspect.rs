@@ -1,7 +1,14 @@
 //! `snapshot status` and `hashkv`, which only read. etcd's counterparts are `snapshot_command.go` and
 //! `hashkv_command.go` in `etcdutl/etcdutl`.
+use std::path::Path;
+
 use detcd_core::{
-    state_machine::backend::{Builder, StatusFold},
+    mvcc::{
+        RowValue,
+        prefixes::{Grouping, Prefixes},
+    },
+    proto::detcdpb::PrefixSize,
+    state_machine::backend::{Builder, KEY, StatusFold},
     types::Revision,
 };
 
@@ -83,6 +90,24 @@ fn hash(args: &Args) -> Result<()> {
         figure(["compact revision", "Compact revision", "compactRevision"], hash.compacted.0),
     ];
     print(printer, &figures)
+}
+
+/// Adds up the keys of a snapshot by their prefixes. It keeps the keys in memory, but not their values.
+pub fn prefixes(path: &Path, grouping: Grouping) -> Result<Vec<PrefixSize>> {
+    let backend = Backend::open(path)?;
+    backend.check_hash()?;
+    let mut fold = StatusFold::default();
+    let mut prefixes = Prefixes::new(grouping);
+    backend.read(&mut |item| {
+        if let Item::Row { bucket: KEY, key, value } = item {
+            fold.row(KEY.as_bytes(), key, value)?;
+            let row = RowValue::parse(value).expect("the fold has accepted it");
+            prefixes.add_revision(row.key, row.value.len());
+        }
+        Ok(())
+    })?;
+    fold.live_keys().filter(|key| !key.is_empty()).for_each(|key| prefixes.add_key(key));
+    Ok(prefixes.finish())
 }
 
 fn print(printer: Printer, figures: &[Figure]) -> Result<()> {

@@ -8,7 +8,11 @@ mod restore;
 mod rewrite;
 mod rows;
 
-pub use self::{inspect::STATUS, restore::RESTORE, rewrite::defragment};
+pub use self::{
+    inspect::{STATUS, prefixes},
+    restore::RESTORE,
+    rewrite::defragment,
+};
 use crate::{
     command::{Command, group},
     completion, help,

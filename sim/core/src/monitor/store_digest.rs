@@ -16,8 +16,10 @@ pub fn of(store: &Store) -> Content {
     let mut content = Content::default();
     for record in existing.iter().chain(store.history(Revision(store.compacted().0 + 1))) {
         let Fields { key, value, position, created, version, lease, .. } = record.fields();
-        let alive = (!record.is_tombstone()).then_some((value, created.0, version, lease.0));
-        content.add(key, position.main, alive);
+        value.with(|value| {
+            let alive = (!record.is_tombstone()).then_some((value, created.0, version, lease.0));
+            content.add(key, position.main, alive);
+        });
     }
     content
 }

@@ -147,7 +147,8 @@ impl State {
     /// Returns `None` for a key that only the API server itself needs.
     fn change(&mut self, record: &Record) -> Option<Arc<Change>> {
         let key = String::from_utf8_lossy(record.key());
-        let value = (!record.is_tombstone()).then(|| record.value());
+        let value = (!record.is_tombstone()).then(|| record.value_bytes());
+        let value = value.as_deref();
         let is_read_whole = self.checks.iter().any(|check| check.reads_value_of(&key));
         let (key, name, fields, is_volatile): (Text, _, _, _) = match &self.kubelet {
             Some(kubelet) if Object::is_key(&key) => {

@@ -172,7 +172,7 @@ pub fn key_value(record: &Record) -> KeyValue {
     let fields = record.fields();
     KeyValue {
         key: convert::text(fields.key),
-        value: convert::text(fields.value),
+        value: fields.value.with(convert::text),
         created: fields.created.0,
         modified: record.modified().0,
         version: fields.version,

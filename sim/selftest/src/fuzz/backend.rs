@@ -70,7 +70,7 @@ fn load(file: Bytes) -> Option<StateMachine> {
         match reader.pull().ok()? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),
             Next::Bucket(_) => {}
-            Next::Row { bucket, key, value } => builder.row(bucket, key, value).ok()?,
+            Next::Row { bucket, key, value, .. } => builder.row(bucket, key, value).ok()?,
             Next::End(_) => return builder.finish().ok(),
         }
     }

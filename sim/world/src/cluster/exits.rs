@@ -16,7 +16,7 @@ fn exit_kind(failure: &Failure) -> ExitKind {
         Failure::Join { .. } => ExitKind::Stranded,
         Failure::Disk { .. } => ExitKind::DiskAtStart,
         Failure::LogWrite { .. } => ExitKind::Disk,
-        Failure::InstallSnapshot { .. } => ExitKind::SnapshotDisk,
+        Failure::InstallSnapshot { .. } | Failure::ValueRead { .. } => ExitKind::SnapshotDisk,
         Failure::Damaged { .. } | Failure::Log { .. } | Failure::DamagedFile { .. } | Failure::LostLog { .. } => {
             ExitKind::Damage
         }

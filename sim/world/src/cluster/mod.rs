@@ -14,6 +14,7 @@ use detcd_node::{
     Stop,
     config::{ClusterState, Config, CorruptionChecks, InitialMember, Retention},
     driver::Step,
+    error::ExitReason,
     runtime::host::Host,
 };
 use futures::{FutureExt, channel::oneshot, future::LocalBoxFuture};
@@ -519,10 +520,20 @@ async fn run_process(node: Node) {
     let turns = busy::Turns::new(&machine, incarnation, &state, turn);
     let wrap = move |replica| turns.wrap(wrap(number, replica));
     let stop = Box::pin(stopped.map(drop));
-    let (kind, reason) = match other_version.filter(|_| incarnation % 2 == machine.seed.child("version", 0).0 % 2) {
+    let aborting = node.clone();
+    Process::current()
+        .on_abort(move |failure| exited(&aborting, incarnation, exits::describe(ExitReason::Failed(failure))));
+    let exit = match other_version.filter(|_| incarnation % 2 == machine.seed.child("version", 0).0 % 2) {
         Some(run) => run(number, config, host, stop).await,
         None => exits::describe(detcd_node::run_with(config, host, stop, Box::new(wrap)).await),
     };
+    exited(&node, incarnation, exit);
+}
+
+/// Records the end of a process, with its kind and its reason.
+fn exited(node: &Node, incarnation: u64, (kind, reason): (ExitKind, String)) {
+    let Node { machine, state, .. } = node;
+    let number = machine.number;
     // Cut off the network and the disk, so that neither pending writes nor the process's remaining tasks have an
     // effect.
     machine.net.kill(machine.ip);

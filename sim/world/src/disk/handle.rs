@@ -133,6 +133,19 @@ impl File for FileHandle {
         })
     }
 
+    /// Meets the same faults as any other read, but takes no simulated time.
+    fn read_now(&self, offset: u64, len: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        let bytes = self.shared.with(|state, now| {
+            if state.epoch != self.epoch {
+                return Err(process_dead());
+            }
+            state.effect_time = now;
+            state.read(self.file, offset, len)
+        })?;
+        out.extend_from_slice(bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         self.change(FileOp::Write { offset, data, sync: false })
     }

@@ -60,7 +60,7 @@ impl DiskState {
         Ok(Reply::Done)
     }
 
-    fn read(&mut self, file: FileId, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    pub fn read(&mut self, file: FileId, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         self.check(IoKind::Read, &[&self.path(file)])?;
         let content = self.content(file);
         if content.is_broken(offset..offset.saturating_add(len as u64)) {

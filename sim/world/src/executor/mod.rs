@@ -95,6 +95,7 @@ impl Executor {
     pub fn new(seed: u64) -> Executor {
         libc::choose_hash_keys(seed);
         detcd_node::runtime::tasks::start_with(|task| drop(spawn(task)));
+        detcd_node::runtime::abort::abort_with(process::abort);
         let mut random = Random::new(seed);
         let timers = Timers::new(&mut random);
         let world = Arc::new(World {

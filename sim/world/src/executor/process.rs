@@ -2,6 +2,7 @@
 use std::{
     cell::RefCell,
     future::Future,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::Pin,
     sync::{
         Arc, Weak,
@@ -11,6 +12,7 @@ use std::{
 };
 
 use async_task::{Builder, FallibleTask, Runnable};
+use detcd_node::error::Failure;
 use futures::{FutureExt, future::LocalBoxFuture};
 use parking_lot::Mutex;
 
@@ -30,7 +32,11 @@ struct State {
     is_paused: AtomicBool,
     is_killed: AtomicBool,
     tasks: Mutex<Tasks>,
+    /// See [`Process::on_abort`].
+    on_abort: Mutex<Option<OnAbort>>,
 }
+
+type OnAbort = Box<dyn FnOnce(Failure) + Send>;
 
 #[derive(Default)]
 struct Tasks {
@@ -56,7 +62,9 @@ impl Process {
 
     pub(super) fn of(world: &Arc<World>) -> Process {
         let (is_paused, is_killed) = (AtomicBool::new(false), AtomicBool::new(false));
-        let process = Process(Arc::new(State { world: world.clone(), is_paused, is_killed, tasks: Mutex::default() }));
+        let state =
+            State { world: world.clone(), is_paused, is_killed, tasks: Mutex::default(), on_abort: Mutex::default() };
+        let process = Process(Arc::new(state));
         world.add(&process);
         process
     }
@@ -118,10 +126,24 @@ impl Process {
         let _entered = self.enter();
         if self.is_killed() {
             drop(task);
-        } else {
-            task.run();
+        } else if let Err(payload) = catch_unwind(AssertUnwindSafe(|| task.run())) {
+            self.aborted(*payload.downcast().unwrap_or_else(|panic| resume_unwind(panic)));
         }
         true
+    }
+
+    /// Sets what happens if the node in this process aborts. The process is killed afterwards.
+    pub fn on_abort(&self, handler: impl FnOnce(Failure) + Send + 'static) {
+        *self.0.on_abort.lock() = Some(Box::new(handler));
+    }
+
+    fn aborted(&self, failure: Failure) {
+        // A task runs on to its next wait after a fault has killed its process, and its disk fails in that time.
+        if !self.is_killed() {
+            let handler = self.0.on_abort.lock().take();
+            handler.unwrap_or_else(|| panic!("a process has aborted: {failure}"))(failure);
+            self.kill();
+        }
     }
 
     pub fn is_killed(&self) -> bool {
@@ -131,6 +153,8 @@ impl Process {
     /// Drops all tasks soon, without running them again.
     pub fn kill(&self) {
         self.0.is_killed.store(true, Relaxed);
+        // The handler may refer to this process, which would then never be freed.
+        self.0.on_abort.lock().take();
         self.resume();
         let started = std::mem::take(&mut self.0.tasks.lock().started);
         for Started { future, waker } in started {
@@ -192,6 +216,11 @@ impl Drop for Entered {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }
+}
+
+/// Ends the running task and its process at once. Unlike a panic, this is not a failure of the run.
+pub(super) fn abort(failure: Failure) -> ! {
+    resume_unwind(Box::new(failure))
 }
 
 /// Starts a task of the current process.

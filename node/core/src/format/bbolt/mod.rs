@@ -35,7 +35,7 @@ use std::ops::Range;
 mod tests;
 
 pub use reader::{Next, Reader, Totals};
-pub use writer::{Row, Rows, Source, TRANSACTION, Writer};
+pub use writer::{Row, Rows, Source, TRANSACTION, Writer, value_offsets};
 
 /// The byte range in which a file may store a checksum of all its pages. It lies in page 0, right after the meta. bbolt
 /// ignores these bytes, and the writer leaves them zero.

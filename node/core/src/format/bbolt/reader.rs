@@ -6,7 +6,7 @@
 //!     match reader.pull()? {
 //!         Next::Bytes { offset, len } => reader.give(`len` bytes of the file from `offset` on),
 //!         Next::Bucket(name) => ...,       buckets in ascending order, including empty ones
-//!         Next::Row { bucket, key, value } => ...,
+//!         Next::Row { bucket, key, value, .. } => ...,
 //!         Next::End(totals) => break,
 //!     }
 //! }
@@ -35,16 +35,15 @@ use super::{
 #[derive(Debug)]
 pub enum Next<'a> {
     /// The reader needs these bytes of the file. The caller passes them to [`Reader::give`].
-    Bytes {
-        offset: u64,
-        len: usize,
-    },
+    Bytes { offset: u64, len: usize },
     /// A bucket begins.
     Bucket(&'a [u8]),
     Row {
         bucket: &'a [u8],
         key: &'a [u8],
         value: &'a [u8],
+        /// The offset of `value` in the file.
+        offset: u64,
     },
     /// The whole file was read and is valid.
     End(Totals),
@@ -164,7 +163,8 @@ impl Reader {
             Item::Row(element) => {
                 let Bucket { name, tree } = self.bucket();
                 let leaf = tree.leaf();
-                Next::Row { bucket: name, key: &leaf[element.key], value: &leaf[element.value] }
+                let offset = tree.leaf_offset() + element.value.start as u64;
+                Next::Row { bucket: name, key: &leaf[element.key], value: &leaf[element.value], offset }
             }
             Item::End(totals) => Next::End(totals),
         })

@@ -94,7 +94,7 @@ fn read(file: &[u8]) -> Result<(Content, Totals), Damage> {
         match reader.pull()? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),
             Next::Bucket(name) => drop(content.insert(name.to_vec(), Vec::new())),
-            Next::Row { bucket, key, value } => {
+            Next::Row { bucket, key, value, .. } => {
                 content.get_mut(bucket).expect("a row follows its bucket").push((key.to_vec(), value.to_vec()));
             }
             Next::End(totals) => return Ok((content, totals)),

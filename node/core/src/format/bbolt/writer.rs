@@ -120,6 +120,25 @@ impl<S: Source> Writer<S> {
     }
 }
 
+/// Finds where the rows of `bucket` are in the file that a [`Writer`] makes of `source`. Returns the offset of the value
+/// of each row that `is_wanted` accepts, in the order of the rows.
+///
+/// A bucket that is small enough to be stored in the directory gives no offsets.
+pub fn value_offsets<'a, S: Source>(source: &'a S, bucket: &str, is_wanted: impl Fn(&S::Row<'a>) -> bool) -> Vec<u64> {
+    let mut pages = Pages::new(None);
+    for name in source.buckets() {
+        for row in source.rows(name, None) {
+            pages.row(&row);
+            if *name == bucket && is_wanted(&row) {
+                let leaf = &mut pages.leaf;
+                leaf.wanted.push(leaf.bytes - leaf.data_offset() - row.value_len());
+            }
+        }
+        pages.end_bucket(name);
+    }
+    pages.offsets
+}
+
 /// Builds the pages of a file one after the other.
 #[derive(Debug)]
 struct Pages {
@@ -130,6 +149,8 @@ struct Pages {
     /// The unfinished branches above the leaf, lowest level first.
     branches: Vec<Branch>,
     directory: Leaf,
+    /// The results of [`value_offsets`] so far.
+    offsets: Vec<u64>,
 }
 
 /// An unfinished leaf.
@@ -142,6 +163,8 @@ struct Leaf {
     /// The leaf's elements in their file encoding, except that each `pos` is still an offset into `data`.
     elements: Vec<u8>,
     data: Vec<u8>,
+    /// The offsets among the keys and values at which the values for [`value_offsets`] begin.
+    wanted: Vec<usize>,
 }
 
 /// An unfinished branch.
@@ -155,7 +178,14 @@ struct Branch {
 
 impl Pages {
     fn new(out: Option<Vec<u8>>) -> Pages {
-        Pages { out, next: 2, leaf: Leaf::default(), branches: Vec::new(), directory: Leaf::default() }
+        Pages {
+            out,
+            next: 2,
+            leaf: Leaf::default(),
+            branches: Vec::new(),
+            directory: Leaf::default(),
+            offsets: Vec::new(),
+        }
     }
 
     fn written(&self) -> usize {
@@ -231,6 +261,8 @@ impl Pages {
     fn end_leaf(&mut self) {
         let mut leaf = std::mem::take(&mut self.leaf);
         let id = self.put_leaf(&leaf);
+        let data = id * PAGE_BYTES as u64 + leaf.data_offset() as u64;
+        self.offsets.extend(leaf.wanted.drain(..).map(|offset| data + offset as u64));
         self.add_child(0, &leaf.first, id);
         leaf.clear();
         self.leaf = leaf; // Reuse the leaf's memory.
@@ -299,6 +331,11 @@ impl Leaf {
         for number in [flags, pos as u32, key.len() as u32, value_len as u32] {
             self.elements.extend_from_slice(&number.to_le_bytes());
         }
+    }
+
+    /// The offset in the leaf at which the keys and values begin.
+    fn data_offset(&self) -> usize {
+        HEADER_BYTES + self.count * ELEMENT_BYTES
     }
 
     fn clear(&mut self) {

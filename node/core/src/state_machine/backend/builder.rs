@@ -16,7 +16,7 @@ use super::{
 use crate::{
     format::position,
     lease::Leases,
-    mvcc::{KeyRange, Loader, NEVER_COMPACTED, RangeEnd, RowKey, Store},
+    mvcc::{KeyRange, Loader, NEVER_COMPACTED, RangeEnd, RowKey, Store, ValueFile},
     proto::{etcdserverpb::AlarmMember, leasepb},
     state_machine::{
         Downgrade, StateMachine,
@@ -48,9 +48,22 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// Adds a row, and copies its value into memory.
     pub fn row(&mut self, bucket: &[u8], key: &[u8], value: &[u8]) -> Result<(), BackendError> {
+        self.row_at(bucket, key, value, None)
+    }
+
+    /// Adds a row. `place` is the file with the row, and the offset of `value` in it. If it is given, the long value of
+    /// a key stays in that file.
+    pub fn row_at(
+        &mut self,
+        bucket: &[u8],
+        key: &[u8],
+        value: &[u8],
+        place: Option<(&Arc<dyn ValueFile>, u64)>,
+    ) -> Result<(), BackendError> {
         let row = match bucket {
-            b"key" => self.records.row(key, value),
+            b"key" => self.records.row(key, value, place),
             b"lease" => self.lease(key, value),
             b"members" => self.member(key, value),
             b"members_removed" => member_id(key).map(|id| self.removed.extend([id])),

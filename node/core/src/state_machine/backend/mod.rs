@@ -108,4 +108,6 @@ struct DowngradeRow {
 pub const STORAGE_VERSIONED: MinorVersion = MinorVersion { major: 3, minor: 6 };
 
 #[cfg(test)]
+mod memory_tests;
+#[cfg(test)]
 mod tests;

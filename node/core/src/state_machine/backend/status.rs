@@ -57,6 +57,11 @@ impl StatusFold {
         Ok(())
     }
 
+    /// Returns the keys that exist after the rows so far.
+    pub fn live_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.live.iter().map(|key| &**key)
+    }
+
     pub fn finish(self) -> Status {
         Status {
             hash: self.hash,

@@ -1,12 +1,14 @@
 //! A state machine that is written to a file and loaded again equals the original, and stays equal after further
 //! entries.
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
 use crate::{
     format::bbolt::{Next, Reader, Row as _, Source, Writer},
-    mvcc::{Fields, KeyRange, Position, RangeEnd, RangeOptions, Record, Store},
+    mvcc::{Fields, KeyRange, Position, RangeEnd, RangeOptions, Record, Store, ValueFile},
     state_machine::{
         Downgrade, StateMachine,
         alarms::{Alarm, AlarmKind},
@@ -122,13 +124,21 @@ fn file(state_machine: &StateMachine) -> Bytes {
     file.into()
 }
 
-fn load(file: &Bytes) -> Result<StateMachine, String> {
-    let (mut reader, mut builder) = (Reader::new(file.len() as u64), Builder::default());
+pub(super) fn load(file: &Bytes) -> Result<StateMachine, String> {
+    load_from(file, &(Arc::new(file.clone()) as Arc<dyn ValueFile>))
+}
+
+/// Loads a file. Long values are read from `values`, which must have the same bytes.
+pub(super) fn load_from(file: &Bytes, values: &Arc<dyn ValueFile>) -> Result<StateMachine, String> {
+    let mut reader = Reader::new(file.len() as u64);
+    let mut builder = Builder::default();
     loop {
         match reader.pull().map_err(|damage| damage.to_string())? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),
             Next::Bucket(_) => {}
-            Next::Row { bucket, key, value } => builder.row(bucket, key, value).map_err(|error| error.to_string())?,
+            Next::Row { bucket, key, value, offset } => {
+                builder.row_at(bucket, key, value, Some((values, offset))).map_err(|error| error.to_string())?;
+            }
             Next::End(_) => return builder.finish().map_err(|error| error.to_string()),
         }
     }

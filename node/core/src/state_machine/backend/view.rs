@@ -1,5 +1,5 @@
 //! The rows of a state machine, for [`crate::format::bbolt::Writer`].
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     format::bbolt,
-    mvcc::{NEVER_COMPACTED, Position, Record, RowKey},
+    mvcc::{NEVER_COMPACTED, Position, Record, RowKey, ValueFile},
     proto::{etcdserverpb::AlarmMember, leasepb},
     state_machine::{Downgrade, StateMachine, alarms::Alarm, conf_state, version::MinorVersion},
     types::{LeaseId, Term},
@@ -101,6 +101,16 @@ impl View {
             view.rows.entry(META).or_default().insert(Bytes::from_static(RUNNING), value);
         }
         view
+    }
+
+    /// Frees the memory and the older files that hold long values, by moving the values to `file`. That must be the file
+    /// that [`bbolt::Writer`] has made of this view. All clones of the state machine read them from there afterwards.
+    pub fn move_values_to(&self, file: &Arc<dyn ValueFile>) {
+        let is_long = |row: &Row<'_>| matches!(row, Row::Record { record, .. } if record.has_long_value());
+        let records = self.state_machine.store.versions_after(Position::default());
+        // A very small store has no offsets. Its value goes to memory, so that it does not keep a large old file open.
+        let mut offsets = bbolt::value_offsets(self, KEY, is_long).into_iter();
+        records.filter(|record| record.has_long_value()).for_each(|record| record.move_value_to(file, offsets.next()));
     }
 
     /// The hash that etcd calls `Hash` (`server/storage/backend/backend.go`): the CRC-32C over all rows except those

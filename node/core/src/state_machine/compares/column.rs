@@ -20,24 +20,34 @@ impl Operand for i64 {
 }
 
 /// A value with a copy of its first bytes, which decide most comparisons.
-#[derive(Clone, Copy, Eq)]
+#[derive(Clone, Copy, Default, Eq)]
 pub struct Value<'a> {
     head: u64,
     bytes: &'a [u8],
+    /// Whether this stands for a value that is greater than `bytes`, and less than any greater operand.
+    is_above: bool,
 }
 
-impl Value<'_> {
-    pub fn of(bytes: &[u8]) -> Value<'_> {
-        Value { head: head_of(bytes), bytes }
+impl<'a> Value<'a> {
+    pub fn of(bytes: &'a [u8]) -> Value<'a> {
+        Value { head: head_of(bytes), bytes, is_above: false }
+    }
+
+    /// Returns a value that compares with each of the sorted `operands` as `bytes` does, but does not refer to `bytes`.
+    pub fn standing_for(bytes: &[u8], operands: &[&'a [u8]]) -> Value<'a> {
+        let not_above = &operands[..operands.partition_point(|operand| *operand <= bytes)];
+        let nearest = not_above.last().copied().unwrap_or_default();
+        Value { is_above: nearest != bytes, ..Value::of(nearest) }
     }
 }
 
 impl Ord for Value<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.head.cmp(&other.head).then_with(|| match self.bytes.len().min(other.bytes.len()) {
+        let by_bytes = self.head.cmp(&other.head).then_with(|| match self.bytes.len().min(other.bytes.len()) {
             ..=HEAD_BYTES => self.bytes.len().cmp(&other.bytes.len()),
             _ => self.bytes.cmp(other.bytes),
-        })
+        });
+        by_bytes.then(self.is_above.cmp(&other.is_above))
     }
 }
 

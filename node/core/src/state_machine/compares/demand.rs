@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use crate::{
-    mvcc::{Fields, Record},
+    mvcc::{Fields, Record, Value},
     state_machine::command::{Compare, Relation, Target},
 };
 
@@ -64,9 +64,19 @@ impl<'a> Demand<&'a [u8]> {
                 let stored = record.map_or(0, |record| Field::all_of(&record.fields())[field as usize]);
                 accepts(relation, stored.cmp(&number))
             }
-            Demand::Value(relation, value) => record.is_some_and(|record| accepts(relation, record.value().cmp(value))),
+            Demand::Value(relation, operand) => record.is_some_and(|record| holds(record.value(), relation, operand)),
             Demand::Fixed(result) => result,
         }
+    }
+}
+
+/// Whether the relation holds between a stored value and an operand. The value is read only if that is necessary,
+/// because it may be long and in a file.
+pub fn holds(stored: Value<'_>, relation: Relation, operand: &[u8]) -> bool {
+    match relation {
+        Relation::Equal => stored == Value::Bytes(operand),
+        Relation::NotEqual => stored != Value::Bytes(operand),
+        _ => accepts(relation, stored.compare(Value::Bytes(operand))),
     }
 }
 

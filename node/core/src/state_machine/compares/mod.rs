@@ -13,7 +13,7 @@ use self::{
     ranges::{Case, RangeCompares},
 };
 use super::command::{Compare, Txn};
-use crate::mvcc::{KeyList, RangeEnd, Store};
+use crate::mvcc::{KeyList, RangeEnd, Store, Value};
 
 /// Up to this many compares are evaluated one by one, unless several of them cover ranges.
 const SINGLY_MAX: usize = 32;
@@ -106,10 +106,18 @@ impl CompareList {
     /// Evaluates all compares. For each one that fails, returns the id of its transaction.
     fn decide(mut self, store: &Store) -> Vec<u32> {
         let mut stored = store.get_ascending();
+        // The position and the bytes of the last long value. It is read only once, however often it is compared.
+        let mut last = None;
         for (key, Case { demand, txn }) in self.keys.sorted().with(&self.of_keys) {
-            if !demand.map(|at| self.values.get(at)).is_met_by(stored(key)) {
-                self.failed.push(txn);
-            }
+            let is_met = match (demand.map(|at| self.values.get(at)), stored(key)) {
+                (Demand::Value(relation, operand), Some(record)) if record.has_long_value() => {
+                    last.take_if(|(position, _)| *position != record.position());
+                    let (_, value) = last.get_or_insert_with(|| (record.position(), record.value_bytes()));
+                    demand::holds(Value::Bytes(value), relation, operand)
+                }
+                (demand, record) => demand.is_met_by(record),
+            };
+            self.failed.extend((!is_met).then_some(txn));
         }
         self.of_ranges.decide(store, &self.values, &mut self.failed);
         self.failed
@@ -122,7 +130,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        mvcc::KeyRange,
+        mvcc::{KeyRange, LONG_VALUE_BYTES},
         state_machine::command::{Op, Relation, Target},
         types::LeaseId,
     };
@@ -130,6 +138,11 @@ mod tests {
     const KEYS: u8 = 24;
     /// The number of extra keys that the test puts between two compared keys, enough to fill several batches.
     const FILLERS: u16 = 600;
+
+    /// Returns a value that repeats a byte. Some of the lengths make it a long value.
+    fn value_of(byte: u8, length: u8) -> Vec<u8> {
+        vec![byte; [0, 1, 2, LONG_VALUE_BYTES, LONG_VALUE_BYTES + 1][usize::from(length)]]
+    }
 
     fn compare() -> impl Strategy<Value = Compare> {
         use Relation::*;
@@ -142,7 +155,7 @@ mod tests {
                     1 => Target::Created(5 * number),
                     2 => Target::Modified(7 * number),
                     3 => Target::Lease(number),
-                    4 => Target::Value(vec![than; usize::from(start % 4)].into()),
+                    4 => Target::Value(value_of(than, start % 5).into()),
                     _ => Target::Unknown,
                 };
                 let start = Vec::from_iter((start > 0).then_some(start));
@@ -156,7 +169,7 @@ mod tests {
             let mut store = Store::default();
             for (key, value, lease, fills) in writes {
                 let mut writer = store.write();
-                let bytes = vec![value; 1 + usize::from(key % 3)];
+                let bytes = value_of(value, 1 + key % 4);
                 match value {
                     0 => _ = writer.delete(&KeyRange::single(vec![key].into())),
                     _ => drop(writer.put(&[key], &bytes, LeaseId(lease))),

@@ -10,7 +10,7 @@ use super::{
     demand::{Demand, Field},
 };
 use crate::{
-    mvcc::{Cursor, KeyList, KeyRange, RangeEnd, Record, Store},
+    mvcc::{self, Cursor, KeyList, KeyRange, RangeEnd, Record, Store},
     state_machine::command::Relation,
 };
 
@@ -106,10 +106,13 @@ struct Pass<'a> {
     /// The number of leading bytes of a stored value that can affect a compare. It is the length of the longest
     /// operand, plus one.
     value_bytes: usize,
+    /// The operands of the compares on values. They are sorted once the pass meets a long value.
+    operands: Vec<&'a [u8]>,
+    are_operands_sorted: bool,
     /// The number of records read so far.
     read: u32,
     /// One `(numeric fields, value)` per recently read record.
-    recent: Vec<([i64; Field::COUNT], &'a [u8])>,
+    recent: Vec<([i64; Field::COUNT], Value<'a>)>,
 }
 
 impl<'a> Pass<'a> {
@@ -119,13 +122,13 @@ impl<'a> Pass<'a> {
         }
         let mut numbers = [const { None }; Field::COUNT];
         let mut values = None;
-        let mut value_bytes = 0;
+        let mut operands = Vec::new();
         for demand in demands {
             match demand {
                 Demand::Number(field, relation, number) => expect(&mut numbers[field as usize], relation, number),
                 Demand::Value(relation, value) => {
                     expect(&mut values, relation, Value::of(value));
-                    value_bytes = value_bytes.max(value.len() + 1);
+                    operands.push(value);
                 }
                 Demand::Fixed(_) => {}
             }
@@ -134,7 +137,9 @@ impl<'a> Pass<'a> {
             cursor: store.cursor(),
             numbers: numbers.map(|unwanted| unwanted.map(Column::new)),
             values: values.map(Column::new),
-            value_bytes,
+            value_bytes: operands.iter().map(|operand| operand.len() + 1).max().unwrap_or(0),
+            operands,
+            are_operands_sorted: false,
             read: 0,
             recent: Vec::new(),
         }
@@ -142,12 +147,27 @@ impl<'a> Pass<'a> {
 
     fn read_before(&mut self, end: Option<&[u8]>) {
         while let Some(fields) = self.cursor.next_before(end).map(Record::fields) {
-            self.recent.push((Field::all_of(&fields), &fields.value[..fields.value.len().min(self.value_bytes)]));
+            let value = self.compared_part(fields.value);
+            self.recent.push((Field::all_of(&fields), value));
             self.read += 1;
             if self.recent.len() == RECENT_LEN_MAX {
                 (0..Field::COUNT).for_each(|field| self.end_batch_of_numbers(field));
                 self.end_batch_of_values();
                 self.recent.clear();
+            }
+        }
+    }
+
+    /// Returns what the compares need of a stored value. A long value is not kept, because it may come from a file.
+    fn compared_part(&mut self, stored: mvcc::Value<'a>) -> Value<'a> {
+        match stored {
+            _ if self.values.is_none() => Value::default(),
+            mvcc::Value::Bytes(bytes) => Value::of(&bytes[..bytes.len().min(self.value_bytes)]),
+            mvcc::Value::Long(_) => {
+                if !std::mem::replace(&mut self.are_operands_sorted, true) {
+                    self.operands.sort_unstable();
+                }
+                stored.with(|bytes| Value::standing_for(bytes, &self.operands))
             }
         }
     }
@@ -168,7 +188,7 @@ impl<'a> Pass<'a> {
 
     fn end_batch_of_values(&mut self) {
         if let Some(column) = &mut self.values {
-            column.catch_up(self.read, &self.recent, |(_, value)| Value::of(value));
+            column.catch_up(self.read, &self.recent, |(_, value)| *value);
         }
     }
 

@@ -26,6 +26,57 @@ pub struct ComparedMember {
     #[prost(uint64, tag = "4")]
     pub run: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MeasureRequest {
+    /// The largest number of parts in a prefix.
+    #[prost(uint32, tag = "1")]
+    pub depth: u32,
+    /// The byte that ends each part of a key.
+    #[prost(uint32, tag = "2")]
+    pub separator: u32,
+    /// For how long requests are counted.
+    #[prost(uint32, tag = "3")]
+    pub duration_ms: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Measurement {
+    /// The largest prefix comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixSize>,
+    /// The kind with the most bytes comes first.
+    #[prost(message, repeated, tag = "2")]
+    pub requests: ::prost::alloc::vec::Vec<RequestLoad>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixSize {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The number of keys that are not deleted.
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    /// The number of revisions of keys that are not compacted, including deletions.
+    #[prost(uint64, tag = "3")]
+    pub revisions: u64,
+    /// The size of these revisions, as the quota counts it.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestLoad {
+    /// The client's IP address, and the common name of its certificate if it has one.
+    #[prost(string, tag = "1")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub method: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub requests: u64,
+    #[prost(uint64, tag = "5")]
+    pub request_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub response_bytes: u64,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Standing {

@@ -12,7 +12,7 @@ use detcd_core::{
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
-        command::{Command, Range},
+        command::{Command, Delete, Range},
     },
     types::{Revision, TraceId},
 };
@@ -30,6 +30,7 @@ use crate::{
             unary,
             unary::{Long, Sending},
         },
+        request_log::Subject,
         trace,
     },
     gate::Credentials,
@@ -39,6 +40,7 @@ use crate::{
         fair_queue::Place,
         unsent::{Room, Unsent},
     },
+    metrics::Method,
     proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader},
     shared::inbox::View,
 };
@@ -57,15 +59,19 @@ type Call<M> = (Credentials, TraceId, M);
 impl Api {
     /// Answers a call of this service.
     pub async fn kv(&self, request: http::Request<Body>) -> http::Response<Body> {
-        let answer = match request.uri().path() {
-            "/etcdserverpb.KV/Range" => self.range(request, Query::Range).await,
-            "/etcdserverpb.KV/RangeStream" => Box::pin(self.range(request, Query::RangeStream)).await,
-            "/etcdserverpb.KV/Put" => self.put(request).await,
-            "/etcdserverpb.KV/DeleteRange" => self.delete_range(request).await,
-            "/etcdserverpb.KV/Txn" => self.txn(request).await,
+        let path = Method::of(request.uri().path()).map_or("", Method::path);
+        let mut logged = self.logged(path);
+        let subject = &mut logged.subject;
+        let answer = match path {
+            "/etcdserverpb.KV/Range" => self.range(request, Query::Range, subject).await,
+            "/etcdserverpb.KV/RangeStream" => Box::pin(self.range(request, Query::RangeStream, subject)).await,
+            "/etcdserverpb.KV/Put" => self.put(request, subject).await,
+            "/etcdserverpb.KV/DeleteRange" => self.delete_range(request, subject).await,
+            "/etcdserverpb.KV/Txn" => self.txn(request, subject).await,
             "/etcdserverpb.KV/Compact" => self.compact(request).await,
-            path => Err(Status::unimplemented(format!("unknown method {path}"))),
+            _ => Err(Status::unimplemented(format!("unknown method {}", request.uri().path()))),
         };
+        logged.response_bytes = answer.as_ref().map_or(0, |sending| sending.answer.len());
         answer.map_or_else(Status::into_http, unary::respond)
     }
 
@@ -79,10 +85,18 @@ impl Api {
         Ok((self.credentials(request.metadata()), trace(request.metadata()), request.into_inner()))
     }
 
-    async fn range(&self, request: http::Request<Body>, query: fn(Range) -> Query) -> Result<Sending, Status> {
+    async fn range(
+        &self,
+        request: http::Request<Body>,
+        query: fn(Range) -> Query,
+        subject: &mut Subject,
+    ) -> Result<Sending, Status> {
         let (who, _, request): Call<RangeRequest> = self.receive(request).await?;
         check::range(&request).map_err(status)?;
+        let bytes = request.encoded_len();
         let range = Range::try_from(request).map_err(status)?;
+        *subject = Subject::of_range(&range.range, bytes);
+        subject.is_read = true;
         if !range.serializable && self.overview.status().is_learner {
             return Err(status(RequestError::NotForLearners));
         }
@@ -94,24 +108,31 @@ impl Api {
         answer
     }
 
-    async fn put(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+    async fn put(&self, request: http::Request<Body>, subject: &mut Subject) -> Result<Sending, Status> {
         let (who, trace, request): Call<PutRequest> = self.receive(request).await?;
         check::put(&request).map_err(status)?;
+        *subject = Subject::of_key(&request.key, request.encoded_len());
         self.propose(&who, Command::Put(request.into()), trace).await
     }
 
-    async fn delete_range(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+    async fn delete_range(&self, request: http::Request<Body>, subject: &mut Subject) -> Result<Sending, Status> {
         let (who, trace, request): Call<DeleteRangeRequest> = self.receive(request).await?;
         check::delete(&request).map_err(status)?;
-        self.propose(&who, Command::Delete(request.into()), trace).await
+        let bytes = request.encoded_len();
+        let delete = Delete::from(request);
+        *subject = Subject::of_range(&delete.range, bytes);
+        self.propose(&who, Command::Delete(delete), trace).await
     }
 
-    async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+    async fn txn(&self, request: http::Request<Body>, subject: &mut Subject) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
+        let bytes = message.len();
         let (checked, decode_permit) = self.decode_txn(&metadata, message).await?;
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
-        if !reads_only(&txn) {
+        *subject = Subject::of_txn(&txn, bytes);
+        subject.is_read = reads_only(&txn);
+        if !subject.is_read {
             let applied = self.apply_within(self.deadline(), &who, Command::Txn(txn), decode_permit, trace).await;
             return self.answer_write(applied).await;
         }

@@ -126,9 +126,9 @@ impl Maintenance for Api {
         let view = self.view_for_root(&self.credentials(request.metadata())).await?;
         let timer = Timer::begin(&self.metrics, &self.host.clock, |operations| &operations.snapshots_read);
         let snapshot = Snapshot(Box::new(StateMachine::clone(&view)));
-        let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone()).await;
+        let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone(), self.snapshots.as_ref()).await;
         drop(view);
-        let messages = messages.map(Ok).inspect(move |_| {
+        let messages = messages.inspect(move |_| {
             let _ = &timer; // Keep the timer alive until the stream ends.
         });
         Ok(Response::new(self.unsent.count(messages).boxed()))

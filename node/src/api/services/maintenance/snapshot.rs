@@ -2,22 +2,27 @@
 //!
 //! Hashing is slower than encoding, so the work is pipelined. While a chunk is being sent, one thread hashes it and
 //! another thread encodes the next chunk.
+use std::io;
+
 use bytes::Bytes;
 use detcd_core::replica::Snapshot;
 use futures::{Stream, stream};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot::Receiver;
+use tonic::Status;
 
 use crate::{
-    long_work::budget::Budget, proto::etcdserverpb::SnapshotResponse, runtime::tasks::spawn_blocking,
-    storage::snapshots::SnapshotEncoder,
+    long_work::budget::Budget,
+    proto::etcdserverpb::SnapshotResponse,
+    runtime::tasks::spawn_blocking,
+    storage::snapshots::{Backup, SnapshotEncoder, Snapshots},
 };
 
 /// The number of bytes of the snapshot in one message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
 
 struct Sending {
-    encoder: SnapshotEncoder,
+    backup: Backup,
     remaining: u64,
     /// The part of the last chunk that is not sent yet.
     chunk: Bytes,
@@ -26,24 +31,31 @@ struct Sending {
     version: String,
 }
 
-pub async fn messages(snapshot: Snapshot, encoders: Budget) -> impl Stream<Item = SnapshotResponse> + Send {
+pub async fn messages(
+    snapshot: Snapshot,
+    encoders: Budget,
+    directory: Option<&Snapshots>,
+) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + use<> {
     let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
     let encoder = SnapshotEncoder::for_client(snapshot, encoders).await;
+    let remaining = encoder.total_len();
     let hashing = Some(spawn_blocking(Sha256::new));
-    let sending = Sending { remaining: encoder.total_len(), encoder, chunk: Bytes::new(), hashing, version };
-    stream::unfold(sending, |mut sending| async move {
-        let blob = sending.next_blob().await?;
+    let sending = Sending { remaining, backup: Backup::new(encoder, directory), chunk: Bytes::new(), hashing, version };
+    stream::try_unfold(sending, |mut sending| async move {
+        let failed = |error| Status::unavailable(format!("the member's disk has failed during the backup: {error}"));
+        let Some(blob) = sending.next_blob().await.map_err(failed)? else { return Ok(None) };
         let version = sending.version.clone();
-        Some((SnapshotResponse { remaining_bytes: sending.remaining, blob, version, header: None }, sending))
+        Ok(Some((SnapshotResponse { remaining_bytes: sending.remaining, blob, version, header: None }, sending)))
     })
 }
 
 impl Sending {
-    async fn next_blob(&mut self) -> Option<Bytes> {
+    async fn next_blob(&mut self) -> io::Result<Option<Bytes>> {
         if self.chunk.is_empty() {
-            let mut sha256 = self.hashing.take()?.await.expect("hashing does not panic, and the runtime is running");
-            let Some(chunk) = self.encoder.next_and_go_on().await.map(Bytes::from) else {
-                return Some(Bytes::copy_from_slice(&sha256.finalize()));
+            let Some(hashing) = self.hashing.take() else { return Ok(None) };
+            let mut sha256 = hashing.await.expect("hashing does not panic, and the runtime is running");
+            let Some(chunk) = self.backup.next().await?.map(Bytes::from) else {
+                return Ok(Some(Bytes::copy_from_slice(&sha256.finalize())));
             };
             self.chunk = chunk.clone();
             self.hashing = Some(spawn_blocking(move || {
@@ -53,6 +65,6 @@ impl Sending {
         }
         let blob = self.chunk.split_to(MESSAGE_BYTES.min(self.chunk.len()));
         self.remaining -= blob.len() as u64;
-        Some(blob)
+        Ok(Some(blob))
     }
 }

@@ -12,5 +12,6 @@ pub mod member;
 pub mod mirror;
 mod repair;
 pub mod snapshot;
+pub mod top;
 pub mod txn;
 pub mod watch;

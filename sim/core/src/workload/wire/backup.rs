@@ -55,7 +55,7 @@ fn restore(file: &Bytes) -> Result<StateMachine, Box<dyn Error>> {
         match reader.pull()? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..).slice(..len)),
             Next::Bucket(name) => status.bucket(name),
-            Next::Row { bucket, key, value } => {
+            Next::Row { bucket, key, value, .. } => {
                 builder.row(bucket, key, value)?;
                 status.row(bucket, key, value)?;
             }

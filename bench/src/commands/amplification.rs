@@ -1,0 +1,101 @@
+//! Measures how many bytes a member writes to its disk for each small put, while it holds much other data.
+//!
+//! A member writes most of these bytes in its checkpoints. So the measurement begins and ends when a checkpoint is done.
+use std::{ffi::OsString, fs, pin::pin, time::Duration};
+
+use detcd_node::proto::etcdserverpb::PutRequest;
+use futures::future::select;
+
+use super::benchmark::Benchmark;
+use crate::{
+    Failure,
+    cli::{Competitor, LargeOptions},
+    client::{Connection, make_calls, metrics},
+    cluster::{Cluster, End},
+    measure::process::written_bytes,
+    report::{Measure, Reading},
+    workload::{
+        Data, KeyOrder,
+        objects::{Objects, compact, kubeadm_environment},
+    },
+};
+
+const VALUE_BYTES: usize = 400;
+const KEYS: u64 = 5_000;
+const PUTS_PER_COMPACTION: u64 = 100_000;
+/// The fewest checkpoints that a measurement covers. It also covers at least one compaction.
+const CHECKPOINTS: u64 = 3;
+const POLL: Duration = Duration::from_millis(10);
+
+const WRITTEN: Measure = Measure { name: "bytes written for a put", decimals: 0, headline: true };
+const PUTS: Measure = Measure { name: "puts", decimals: 0, headline: false };
+const COVERED: Measure = Measure { name: "checkpoints", decimals: 0, headline: false };
+
+/// Runs the subcommand `large --amplification`.
+pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
+    let LargeOptions { competitors, rounds, dir, out, data_mb, .. } = options;
+    let objects = Objects::new(*data_mb);
+    let setup = [
+        format!("one member with kubeadm's settings; rounds: {rounds}"),
+        format!(
+            "16 clients put values of {VALUE_BYTES} bytes to {KEYS} keys, and compact after {PUTS_PER_COMPACTION} puts"
+        ),
+    ];
+    let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
+    let round = async |competitor: &Competitor, _: &str| {
+        let mut cluster = Cluster::start(&competitor.binary, 1, dir, kubeadm_environment()).await?;
+        objects.fill(&cluster.endpoints()).await?;
+        // After a restart, the first checkpoint comes soon.
+        cluster.restart(End::Stop, kubeadm_environment()).await?;
+        let readings = select(pin!(measure(&cluster)), pin!(put_forever(&cluster))).await.factor_first().0?;
+        Ok(vec![readings])
+    };
+    benchmark.run(setup, vec![format!("{data_mb} MB stored")], round).await
+}
+
+/// Returns only on a failure.
+async fn put_forever(cluster: &Cluster) -> Result<Vec<Reading>, Failure> {
+    let data = Data::new(KEYS, KeyOrder::Sequential, VALUE_BYTES);
+    let put = async |connection: &mut Connection, number| {
+        let key = format!("/registry/leases/kube-node-lease/node-{:05}", number % KEYS).into();
+        connection.kv.put(PutRequest { key, value: data.value(number), ..Default::default() }).await.map(drop)
+    };
+    let endpoints = cluster.endpoints();
+    loop {
+        make_calls(&endpoints, PUTS_PER_COMPACTION, &put).await?;
+        compact(&endpoints[0]).await?;
+    }
+}
+
+async fn measure(cluster: &Cluster) -> Result<Vec<Reading>, Failure> {
+    let (puts_before, bytes_before) = after_checkpoint(cluster).await?;
+    let mut checkpoints = 0;
+    loop {
+        let (puts, bytes) = after_checkpoint(cluster).await?;
+        let puts = puts - puts_before;
+        checkpoints += 1;
+        if checkpoints >= CHECKPOINTS && puts >= PUTS_PER_COMPACTION as f64 {
+            return Ok(vec![
+                (WRITTEN, (bytes - bytes_before) as f64 / puts),
+                (PUTS, puts),
+                (COVERED, checkpoints as f64),
+            ]);
+        }
+    }
+}
+
+/// Waits for the end of the next checkpoint. Returns the member's puts and the bytes that it has written until then.
+async fn after_checkpoint(cluster: &Cluster) -> Result<(f64, u64), Failure> {
+    let before = newest_checkpoint(cluster);
+    while newest_checkpoint(cluster) == before {
+        tokio::time::sleep(POLL).await;
+    }
+    let bytes = written_bytes(cluster.pids()[0])?;
+    let [puts] = metrics(&cluster.endpoints()[0], ["etcd_mvcc_put_total"]).await;
+    Ok((puts, bytes))
+}
+
+fn newest_checkpoint(cluster: &Cluster) -> Option<OsString> {
+    let files = fs::read_dir(cluster.data_dir().join("member/snap")).ok()?.flatten().map(|file| file.file_name());
+    files.filter(|name| name.to_str().is_some_and(|name| name.ends_with(".snap") && !name.starts_with("tmp"))).max()
+}
