@@ -15,6 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use detcd_core::mvcc::long_values_in_memory;
 use detcd_node::runtime::host::Memory;
 
 /// Returns the process's resident memory and its limit. Returns `None` if there is no limit.
@@ -24,7 +25,7 @@ pub fn memory() -> Option<Memory> {
     let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
     let used = statm.split(' ').nth(1)?.parse::<u64>().ok()? * page;
     let (max, limit) = smallest_limit(Path::new("/"))?;
-    Some(Memory { used, max, limit: limit.display().to_string() })
+    Some(Memory { used, values: long_values_in_memory(), max, limit: limit.display().to_string() })
 }
 
 /// Returns the smallest memory limit in bytes, and the file that sets it. `root` is the directory that contains `proc`

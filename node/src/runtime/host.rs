@@ -225,6 +225,8 @@ pub enum Profile {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Memory {
     pub used: u64,
+    /// The part of `used` that the next checkpoint frees: see [`detcd_core::mvcc::long_values_in_memory`].
+    pub values: u64,
     pub max: u64,
     /// The name of the setting that imposes the limit, such as `memory.max`. It appears in messages to the operator.
     pub limit: String,

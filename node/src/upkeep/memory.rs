@@ -18,8 +18,6 @@ const ROOM_DIVISOR: u64 = 64;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Holdings {
     pub index: u64,
-    /// The long values that the next checkpoint will free.
-    pub values: u64,
     pub watches: u64,
     /// The memory that is needed beside the index while the index is loaded.
     pub loader: u64,
@@ -53,8 +51,8 @@ impl MemoryNeeds {
     /// There is a shortage if the process uses or would need more than seven eighths of its limit. The last eighth is
     /// left for the operator's requests and for buffers, and new watches may take half of it.
     pub fn judge(&mut self, memory: &Memory, holdings: Holdings) -> Verdict {
-        let Memory { used, max, ref limit } = *memory;
-        let Holdings { index, values, watches, loader, has_peers } = holdings;
+        let Memory { used, values, max, ref limit } = *memory;
+        let Holdings { index, watches, loader, has_peers } = holdings;
         if self.beside.len() == LASTING_CHECKS {
             self.beside.pop_front();
         }
@@ -83,7 +81,8 @@ impl MemoryNeeds {
         Verdict {
             // A value takes up to a quarter more memory than the bytes that were put.
             room_for_values: (values > room).then_some(room - room / 4),
-            refuses_watches: used.max(lasting + values) > max - max / 16,
+            // Some watches always fit, even if the data alone is too much, because many clients cannot do without them.
+            refuses_watches: used > max - max / 16 || lasting + values > allowed && watches > max / 16,
             shortage: need.map(|need| Shortage { reason: format!("the process {need}: {advice}"), is_passing }),
         }
     }
@@ -96,7 +95,7 @@ mod tests {
     const MB: u64 = 1_000_000;
 
     fn memory(used: u64) -> Memory {
-        Memory { used: used * MB, max: 800 * MB, limit: "memory.max".to_owned() }
+        Memory { used: used * MB, values: 0, max: 800 * MB, limit: "memory.max".to_owned() }
     }
 
     fn index(megabytes: u64, has_peers: bool) -> Holdings {
@@ -131,18 +130,21 @@ mod tests {
 
     #[test]
     fn values_first_bring_a_checkpoint_forward_and_then_stop_writes_until_it_is_done() {
-        let with = |values| judge(10, 60 + values, Holdings { values: values * MB, ..index(50, true) });
+        let judge = |megabytes, values| {
+            let memory = Memory { values: values * MB, ..memory(10 + megabytes + values) };
+            MemoryNeeds::default().judge(&memory, index(megabytes, true))
+        };
+        let with = |values| judge(50, values);
         assert_eq!(with(190).room_for_values, None);
         assert!(with(200).room_for_values.is_some() && with(580).shortage.is_none());
         assert!(with(600).shortage.unwrap().is_passing);
-        let full = judge(10, 400, Holdings { values: 20 * MB, ..index(350, true) });
-        assert!(!full.shortage.unwrap().is_passing);
+        assert!(!judge(350, 20).shortage.unwrap().is_passing);
     }
 
     #[test]
     fn watches_are_still_accepted_when_writes_are_stopped_but_not_up_to_the_limit() {
         let with = |watches| judge(10, 360 + watches, Holdings { watches: watches * MB, ..index(350, true) });
-        assert!(with(30).shortage.is_some() && !with(30).refuses_watches);
-        assert!(with(40).refuses_watches);
+        assert!(with(50).shortage.is_some() && !with(50).refuses_watches);
+        assert!(with(51).refuses_watches);
     }
 }

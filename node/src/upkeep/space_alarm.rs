@@ -6,7 +6,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use detcd_core::{
-    mvcc::{LOADER_BYTES, long_values_in_memory},
+    mvcc::LOADER_BYTES,
     state_machine::{
         alarms::{Alarm, AlarmKind},
         command::Command,
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// because in that time a bulk import could use up the headroom that the alarm is meant to preserve.
 const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
 /// The next check runs early once the data has grown by `1 / GROWTH_DIVISOR` of the memory limit.
-const GROWTH_DIVISOR: u64 = 256;
+const GROWTH_DIVISOR: u64 = 128;
 
 pub async fn watch(config: Config, host: Host, handle: Handle) {
     let dirs = Dirs { snap: config.snap_dir(), wal: config.wal_dir.clone(), segment_bytes: config.segment_bytes };
@@ -55,16 +55,18 @@ async fn holdings(handle: &Handle) -> Option<Holdings> {
     let view = handle.view().await.ok()?;
     Some(Holdings {
         index: view.memory_bytes(),
-        values: long_values_in_memory(),
         watches: handle.status().watches as u64 * WATCH_BYTES,
         loader: view.store.records() as u64 * LOADER_BYTES,
         has_peers: view.membership.members().len() > 1,
     })
 }
 
-/// Waits until the data and the watches have grown by more than `bytes`, but no longer than [`INTERVAL`].
+/// Waits until the data, the puts and the watches have together grown by more than `bytes`, but no longer than [`INTERVAL`].
 async fn wait_for_growth(host: &Host, handle: &Handle, bytes: u64) {
-    let size = || handle.status().bytes + handle.status().watches as u64 * WATCH_BYTES + long_values_in_memory();
+    let size = || {
+        let status = handle.status();
+        status.bytes + status.written.put_bytes + status.watches as u64 * WATCH_BYTES
+    };
     let enough = size() + bytes;
     let end = host.clock.now() + INTERVAL;
     while host.clock.now() < end && size() <= enough {

@@ -58,7 +58,14 @@ struct Shared {
 #[derive(Clone)]
 enum Location {
     Memory(Arc<[u8]>),
-    File { file: Arc<dyn ValueFile>, offset: u64, checksum: u32 },
+    File { file: Arc<dyn ValueFile>, offset: u64, checksums: Checksums },
+}
+
+#[derive(Clone, Copy)]
+struct Checksums {
+    /// The checksum of the first [`LONG_VALUE_BYTES`], which decide most comparisons.
+    start: u32,
+    whole: u32,
 }
 
 impl Value<'_> {
@@ -93,6 +100,15 @@ impl Value<'_> {
         }
     }
 
+    /// Calls `read` with the first `len` bytes, or with all if there are fewer. Little of a file is read for a small
+    /// `len`, however long the value is.
+    pub fn with_start<T>(self, len: usize, read: impl FnOnce(&[u8]) -> T) -> T {
+        match self {
+            Value::Long(long) if len <= LONG_VALUE_BYTES => read(&long.start()[..len]),
+            _ => self.with(|bytes| read(&bytes[..len.min(bytes.len())])),
+        }
+    }
+
     pub fn to_vec(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.len());
         self.put(&mut bytes);
@@ -101,7 +117,11 @@ impl Value<'_> {
 
     /// Compares the bytes of two values.
     pub fn compare(self, other: Value<'_>) -> Ordering {
-        self.with(|own| other.with(|other| own.cmp(other)))
+        let up_to = |len| self.with_start(len, |own| other.with_start(len, |other| own.cmp(other)));
+        match self.len().min(other.len()) {
+            ..LONG_VALUE_BYTES => up_to(LONG_VALUE_BYTES),
+            _ => up_to(LONG_VALUE_BYTES).then_with(|| up_to(usize::MAX)),
+        }
     }
 }
 
@@ -115,17 +135,17 @@ impl LongValue {
 
     /// Refers to `bytes`, which are at `offset` in the file.
     pub(super) fn in_file(file: &Arc<dyn ValueFile>, offset: u64, bytes: &[u8]) -> LongValue {
-        let location = Location::File { file: file.clone(), offset, checksum: checksum_of(bytes) };
+        let location = Location::File { file: file.clone(), offset, checksums: Checksums::of(bytes) };
         LongValue(Arc::new(Shared { len: bytes.len(), location: Mutex::new(location) }))
     }
 
     /// Lets go of the memory or the file that has held the value so far. The value must be at `offset` in `file`.
     pub(super) fn move_to(&self, file: &Arc<dyn ValueFile>, offset: u64) {
-        let checksum = match self.location() {
-            Location::Memory(bytes) => checksum_of(&bytes),
-            Location::File { checksum, .. } => checksum,
+        let checksums = match self.location() {
+            Location::Memory(bytes) => Checksums::of(&bytes),
+            Location::File { checksums, .. } => checksums,
         };
-        let old = std::mem::replace(&mut *self.0.lock(), Location::File { file: file.clone(), offset, checksum });
+        let old = std::mem::replace(&mut *self.0.lock(), Location::File { file: file.clone(), offset, checksums });
         old.release();
     }
 
@@ -145,14 +165,22 @@ impl LongValue {
     fn put(&self, out: &mut Vec<u8>) {
         match self.location() {
             Location::Memory(bytes) => out.extend_from_slice(&bytes),
-            Location::File { file, offset, checksum } => {
-                let start = out.len();
-                file.read(offset, self.0.len, out);
-                if checksum_of(&out[start..]) != checksum {
-                    file.damaged(offset);
-                }
+            Location::File { file, offset, checksums } => {
+                read_checked(&*file, offset, self.0.len, checksums.whole, out)
             }
         }
+    }
+
+    /// Returns the first [`LONG_VALUE_BYTES`].
+    fn start(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(LONG_VALUE_BYTES);
+        match self.location() {
+            Location::Memory(bytes) => out.extend_from_slice(&bytes[..LONG_VALUE_BYTES]),
+            Location::File { file, offset, checksums } => {
+                read_checked(&*file, offset, LONG_VALUE_BYTES, checksums.start, &mut out);
+            }
+        }
+        out
     }
 
     /// Returns a copy of the location, so that no lock is held while the value is read.
@@ -189,6 +217,20 @@ impl Location {
 
 fn memory_of(bytes: &[u8]) -> u64 {
     allocated(2 * size_of::<usize>() + bytes.len())
+}
+
+impl Checksums {
+    fn of(bytes: &[u8]) -> Checksums {
+        Checksums { start: checksum_of(&bytes[..LONG_VALUE_BYTES]), whole: checksum_of(bytes) }
+    }
+}
+
+fn read_checked(file: &dyn ValueFile, offset: u64, len: usize, checksum: u32, out: &mut Vec<u8>) {
+    let start = out.len();
+    file.read(offset, len, out);
+    if checksum_of(&out[start..]) != checksum {
+        file.damaged(offset);
+    }
 }
 
 fn checksum_of(bytes: &[u8]) -> u32 {
@@ -238,27 +280,49 @@ impl ValueFile for Bytes {
 mod tests {
     use super::*;
 
-    fn file(content: &'static str) -> Arc<dyn ValueFile> {
-        Arc::new(Bytes::from(content))
+    const VALUE: [u8; 2 * LONG_VALUE_BYTES] = [7; 2 * LONG_VALUE_BYTES];
+
+    /// Returns a file that has the value at offset 4. If `wrong` is given, that byte of the value is damaged.
+    fn file(wrong: Option<usize>) -> Arc<dyn ValueFile> {
+        let mut bytes = [&[0; 4][..], &VALUE].concat();
+        wrong.into_iter().for_each(|at| bytes[4 + at] ^= 1);
+        Arc::new(Bytes::from(bytes))
     }
 
     #[test]
     fn a_value_and_its_clones_let_go_of_the_old_file_when_it_moves() {
-        let value = LongValue::new(b"value");
+        let value = LongValue::new(&VALUE);
         let clone = value.clone();
-        let first = file("a value");
-        value.move_to(&first, 2);
-        assert_eq!((clone.bytes(), Arc::strong_count(&first)), ("value".into(), 2));
-        value.move_to(&file("the value"), 4);
-        assert_eq!((clone.bytes(), Arc::strong_count(&first)), ("value".into(), 1));
+        let first = file(None);
+        value.move_to(&first, 4);
+        assert_eq!((&clone.bytes()[..], Arc::strong_count(&first)), (&VALUE[..], 2));
+        value.move_to(&file(None), 4);
+        assert_eq!((&clone.bytes()[..], Arc::strong_count(&first)), (&VALUE[..], 1));
     }
 
     /// The checksum is not computed anew for each file, so a wrong copy cannot become the truth.
     #[test]
     #[should_panic(expected = "the value at 4 is damaged")]
     fn a_wrong_copy_is_never_returned() {
-        let value = LongValue::in_file(&file("a value"), 2, b"value");
-        value.move_to(&file("the valve"), 4);
+        let value = LongValue::in_file(&file(None), 4, &VALUE);
+        value.move_to(&file(Some(VALUE.len() - 1)), 4);
         value.bytes();
+    }
+
+    #[test]
+    #[should_panic(expected = "the value at 4 is damaged")]
+    fn a_wrong_start_decides_no_comparison() {
+        Value::Long(&LongValue::in_file(&file(Some(0)), 4, &VALUE)).compare(Value::Bytes(b"short"));
+    }
+
+    #[test]
+    fn a_comparison_reads_the_rest_of_a_value_only_if_the_start_is_equal() {
+        let damaged_rest = LongValue::in_file(&file(Some(LONG_VALUE_BYTES)), 4, &VALUE);
+        assert!(Value::Long(&damaged_rest).compare(Value::Bytes(&VALUE[..LONG_VALUE_BYTES - 1])).is_gt());
+        assert!(Value::Long(&damaged_rest).compare(Value::Bytes(&[8; LONG_VALUE_BYTES])).is_lt());
+        let value = LongValue::in_file(&file(None), 4, &VALUE);
+        for len in [LONG_VALUE_BYTES, VALUE.len(), VALUE.len() + 1] {
+            assert_eq!(Value::Long(&value).compare(Value::Bytes(&vec![7; len])), VALUE.len().cmp(&len));
+        }
     }
 }

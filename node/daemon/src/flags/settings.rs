@@ -203,8 +203,6 @@ impl Values {
         Ok(bytes)
     }
 
-    /// Returns the interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is
-    /// 100 ms.
     fn slow_requests(&mut self) -> SlowRequests {
         // These flags only affect the log, so a wrong value does not keep the member from starting.
         let mut time = |name, default| match self.time(name) {
@@ -219,6 +217,8 @@ impl Values {
         SlowRequests { read: time("warning-apply-duration", read), any: time("warning-unary-request-duration", any) }
     }
 
+    /// Returns the interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is
+    /// 100 ms.
     fn watch_progress_ms(&self) -> Result<u64> {
         let ms = self.time("watch-progress-notify-interval")?;
         Ok(if ms == 0 { limits::WATCH_PROGRESS_MS } else { ms.max(100) })

@@ -5,7 +5,7 @@
 //! is written to a file, and the clone is dropped.
 use std::{io, sync::Arc};
 
-use detcd_core::types::Index;
+use detcd_core::{limits::CHECKPOINT_BYTES, types::Index};
 
 use super::{SnapshotEncoder, Snapshots};
 use crate::runtime::host::{File, Open};
@@ -58,7 +58,7 @@ impl Backup {
             return Ok(());
         }
         // A backup must also succeed on a full disk, so it goes on from the clone if there is no room for the file.
-        let Ok(file) = create_spool(snapshots, self.remaining).await else { return Ok(()) };
+        let Ok(file) = create_spool(snapshots, self.remaining, encoder.total_len()).await else { return Ok(()) };
         let mut offset = 0;
         while let Some(chunk) = encoder.next_and_go_on().await {
             let len = chunk.len() as u64;
@@ -72,7 +72,12 @@ impl Backup {
     }
 }
 
-async fn create_spool(snapshots: &Snapshots, bytes: u64) -> io::Result<Arc<dyn File>> {
+/// Creates a file of `bytes`. Fails if the disk would then lack the room for another checkpoint of `store_bytes` and for
+/// the log, because that would raise the alarm NOSPACE.
+async fn create_spool(snapshots: &Snapshots, bytes: u64, store_bytes: u64) -> io::Result<Arc<dyn File>> {
+    if snapshots.disk.free(&snapshots.dir).await?.is_some_and(|free| free < bytes + store_bytes + CHECKPOINT_BYTES) {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let name = snapshots.temporary_name("backup");
     let file = snapshots.disk.open(&snapshots.dir.join(&name), Open::Create).await?;
     snapshots.remove(&name).await?;

@@ -239,29 +239,15 @@ impl Checker {
         }
     }
 
-    /// Orders a repair if `--auto-repair` is on. Returns whether the member stops serving its wrong data.
+    /// Orders a repair if `--auto-repair` is on. Returns whether the repair begins.
     async fn repair_by_itself(&self, comparison: &Comparison, member: MemberId) -> bool {
         if !self.auto_repair {
             return false;
         }
-        let Err(reason) = self.repair(comparison, member, OrderedBy::Check).await else { return true };
-        // A member that stops for its repair still answers a comparison, and may be gone when the order arrives.
-        if self.has_stopped_since(comparison, member).await {
-            tracing::info!(target: "repair", %member, "this member has stopped since its data was compared");
-            return true;
-        }
-        tracing::error!(target: "repair", %member, reason, "cannot repair this member");
-        false
-    }
-
-    /// Returns whether the process of a peer that took part in the comparison no longer answers.
-    async fn has_stopped_since(&self, comparison: &Comparison, member: MemberId) -> bool {
-        let membership = self.handle.membership();
-        let peer = membership.get(member).filter(|peer| peer.id != self.handle.member);
-        let run = comparison.members.get(&member).and_then(|compared| compared.run);
-        let Some((peer, run)) = peer.zip(run) else { return false };
-        let answer = ask(&self.host, self.handle.cluster, peer, Revision(0), self.timeout()).await;
-        answer.is_none_or(|answer| answer.run != Some(run))
+        let ordered = self.repair(comparison, member, OrderedBy::Check).await;
+        ordered
+            .inspect_err(|reason| tracing::error!(target: "repair", %member, reason, "cannot repair this member"))
+            .is_ok()
     }
 
     async fn repair(&self, comparison: &Comparison, member: MemberId, by: OrderedBy) -> Result<(), String> {
@@ -292,7 +278,21 @@ impl Checker {
         }
         let order = repair::Order { by, run };
         let sent = repair::send(&self.host, self.handle.cluster, &listed.peer_urls, order, self.timeout()).await;
-        sent.map_err(|error| error.to_string())
+        let Err(error) = sent else { return Ok(()) };
+        // A member that stops for its repair still answers a comparison, and may be gone when the next order arrives. It
+        // serves no wrong data then, so there is no reason for an alarm.
+        if by == OrderedBy::Check && !self.still_runs(listed, run).await {
+            tracing::warn!(target: "repair", %member, %error, "this member has stopped since its data was compared");
+            return Ok(());
+        }
+        Err(error.to_string())
+    }
+
+    /// Returns whether this process of a peer still answers. It asks for a hash before the first revision, which costs
+    /// nothing.
+    async fn still_runs(&self, peer: &Member, run: u64) -> bool {
+        let answer = ask(&self.host, self.handle.cluster, peer, Revision(-1), self.timeout()).await;
+        answer.is_some_and(|answer| answer.run == Some(run))
     }
 }
 

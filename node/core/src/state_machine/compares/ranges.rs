@@ -167,7 +167,7 @@ impl<'a> Pass<'a> {
                 if !std::mem::replace(&mut self.are_operands_sorted, true) {
                     self.operands.sort_unstable();
                 }
-                stored.with(|bytes| Value::standing_for(bytes, &self.operands))
+                stored.with_start(self.value_bytes, |bytes| Value::standing_for(bytes, &self.operands))
             }
         }
     }

@@ -182,7 +182,7 @@ impl<'a> Stage<'a> {
             Action::FillDisk => disk.set_capacity(Some(disk.used() + member.config.segment_bytes / 2)),
             Action::FreeDisk => disk.set_capacity(None),
             Action::FillMemory => {
-                member.machine.memory = Some(Memory { used: 90, max: 100, limit: "memory.max".into() });
+                member.machine.memory = Some(Memory { used: 90, values: 0, max: 100, limit: "memory.max".into() });
             }
             Action::Damage(text) => files::damage_text(disk, text, 1),
             Action::DamageAll(text) => files::damage_text(disk, text, usize::MAX),
