@@ -1,6 +1,7 @@
 //! Measures how many bytes a member writes to its disk for each small put, while it holds much other data.
 //!
-//! A member writes most of these bytes in its checkpoints. So the measurement begins and ends when a checkpoint is done.
+//! A member writes most of these bytes in its checkpoints. So the measurement begins and ends when a checkpoint is
+//! done.
 use std::{ffi::OsString, fs, pin::pin, time::Duration};
 
 use detcd_node::proto::etcdserverpb::PutRequest;

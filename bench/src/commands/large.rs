@@ -1,8 +1,8 @@
 //! Compares binaries with much data in one member: memory, restart times, and the latency of puts while the member
 //! writes a checkpoint, sends a snapshot to a new member, or streams one to a client.
 //!
-//! All measurements use the same load: a few clients that overwrite random keys. When checkpoints are measured, the load
-//! begins right after a restart, when detcd writes one, and a low `--snapshot-count` makes etcd write them.
+//! All measurements use the same load: a few clients that overwrite random keys. When checkpoints are measured, the
+//! load begins right after a restart, when detcd writes one, and a low `--snapshot-count` makes etcd write them.
 use std::time::{Duration, Instant};
 
 use detcd_node::proto::etcdserverpb::{PutRequest, SnapshotRequest};

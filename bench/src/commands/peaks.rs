@@ -1,5 +1,5 @@
-//! Measures the peak anonymous memory of a member that holds the objects of a large Kubernetes cluster, while it serves,
-//! starts, sends and receives snapshots, and streams a backup to a slow client.
+//! Measures the peak anonymous memory of a member that holds the objects of a large Kubernetes cluster, while it
+//! serves, starts, sends and receives snapshots, and streams a backup to a slow client.
 use std::{
     pin::pin,
     time::{Duration, Instant},

@@ -1,6 +1,6 @@
-//! Records the peaks of the anonymous memory of the members. The kernel cannot evict these pages, so they must fit within
-//! any memory limit. It keeps only the peak of all resident pages, which include the file that etcd maps, so a thread
-//! samples the memory instead.
+//! Records the peaks of the anonymous memory of the members. The kernel cannot evict these pages, so they must fit
+//! within any memory limit. It keeps only the peak of all resident pages, which include the file that etcd maps, so a
+//! thread samples the memory instead.
 use std::{
     collections::BTreeMap,
     fs,

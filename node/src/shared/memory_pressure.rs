@@ -1,4 +1,5 @@
-//! Tells the driver and the watch streams that the member is close to its memory limit. `upkeep/memory.rs` decides that.
+//! Tells the driver and the watch streams that the member is close to its memory limit. `upkeep/memory.rs` decides
+//! that.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 #[derive(Default)]

@@ -148,7 +148,10 @@ impl File for MemoryFile {
     }
 
     fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
-        self.set_len(len)
+        match *self.full.lock() {
+            Some(reason) => ready(Err(reason.into())),
+            None => self.set_len(len),
+        }
     }
 
     fn sync(&self) -> BoxFuture<'_, io::Result<()>> {

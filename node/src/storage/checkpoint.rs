@@ -106,8 +106,8 @@ impl Checkpoints {
             || self.in_memory(writes) > Checkpoints::in_memory_max(writes, store)
     }
 
-    /// Returns an upper bound for the values that only memory and the log have. `writes.log` alone lacks those that were
-    /// put while the last checkpoint was being written, and `writes.put` those from before the start.
+    /// Returns an upper bound for the values that only memory and the log have. `writes.log` alone lacks those that
+    /// were put while the last checkpoint was being written, and `writes.put` those from before the start.
     fn in_memory(&self, writes: Writes) -> u64 {
         writes.log.max(writes.put - self.put_before)
     }

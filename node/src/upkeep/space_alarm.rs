@@ -61,7 +61,8 @@ async fn holdings(handle: &Handle) -> Option<Holdings> {
     })
 }
 
-/// Waits until the data, the puts and the watches have together grown by more than `bytes`, but no longer than [`INTERVAL`].
+/// Waits until the data, the puts and the watches have together grown by more than `bytes`, but no longer than
+/// [`INTERVAL`].
 async fn wait_for_growth(host: &Host, handle: &Handle, bytes: u64) {
     let size = || {
         let status = handle.status();

@@ -49,7 +49,8 @@ pub enum ExitKind {
     DiskAtStart,
     /// The disk failed while the process wrote the WAL, with an I/O error or for lack of space.
     Disk,
-    /// The disk failed while a snapshot from the leader replaced the old one, or while a value was read from a snapshot.
+    /// The disk failed while a snapshot from the leader replaced the old one, or while a value was read from a
+    /// snapshot.
     SnapshotDisk,
     /// The files on the disk are damaged.
     Damage,

@@ -51,8 +51,9 @@ pub struct Args {
     /// Print log lines with simulated timestamps on standard error, such as --log node=debug
     ///
     /// The targets are node (every event of the members), programs (what your programs print), peers, snapshots,
-    /// previews, auth, compactor, corruption, quota, repair, room (disk space), and the names of libraries. The levels
-    /// are error, warn, info, debug and trace. The option can be repeated, and does not change the run.
+    /// previews, auth, compactor, corruption, quota, repair, room (disk space), requests, wal, and the names of
+    /// libraries. The levels are error, warn, info, debug and trace. The option can be repeated, and does not change
+    /// the run.
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
     /// Write a trace to this file, with every event that goes into the run's hash, such as your programs' system calls

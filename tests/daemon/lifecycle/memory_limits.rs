@@ -220,8 +220,9 @@ fn check_mixture(seed: u64) {
     cluster.member(2).pause();
     // The leader keeps entries for a follower that has answered recently.
     sleep(Duration::from_secs(6));
-    for _ in 0..40 {
-        let delete = DeleteRangeRequest { key: vec![b'x'; 250_000].into(), ..Default::default() };
+    // The small requests use up the messages that the leader sends without an answer, and the large ones its log.
+    for key_bytes in [[1].repeat(300), [250_000].repeat(80)].concat() {
+        let delete = DeleteRangeRequest { key: vec![b'x'; key_bytes].into(), ..Default::default() };
         runtime.block_on(writer.kv.delete_range(delete)).expect("a deletion is allowed under the alarm");
     }
     cluster.member(2).resume();

@@ -70,8 +70,8 @@ async fn post(site: &Site, path: &str, kind: &str, token: &str, body: Vec<u8>) -
 /// Calls the method over gRPC and at each of its gateway paths, and returns the responses.
 async fn answers(site: &Site, method: &str, token: &str) -> Vec<String> {
     let text = request(table::short(method)).to_string();
-    // The gateway cannot convert requests for the `Repair` service, which it does not know. An empty message is valid
-    // for those methods.
+    // The gateway cannot convert requests for the services `Repair` and `Usage`, which it does not know. An empty
+    // message is valid for those methods.
     let message = json::method(method).map(|known| json::to_protobuf(known.input(), text.as_bytes()).expect(method));
     let message = message.unwrap_or_default();
     let framed = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();

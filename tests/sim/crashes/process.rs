@@ -6,8 +6,9 @@ use bytes::Bytes;
 use detcd_core::{
     consensus::Message,
     event::NodeEvent,
+    image,
     proto::raftpb::{self, MessageType},
-    replica::Recovered,
+    replica::{Recovered, Snapshot},
 };
 use detcd_node::{
     config::Config,
@@ -71,7 +72,8 @@ impl Process {
             }
             Action::Flush => self.storage.flush().await.map_err(|error| error.to_string()),
             Action::WriteCheckpoint(index) => {
-                let snapshot = self.history.snapshot(*index).clone();
+                // A checkpoint moves the long values of all clones to its file, and the history outlives this process.
+                let snapshot = copy_of(self.history.snapshot(*index));
                 let clock = SimClock::new(SimTime::current(), Duration::ZERO, 0);
                 self.written = Some(
                     self.storage
@@ -127,6 +129,11 @@ impl Process {
         }
         Ok(())
     }
+}
+
+/// Returns a snapshot that shares nothing with the original.
+fn copy_of(snapshot: &Snapshot) -> Snapshot {
+    image::Reader::new(&image::to_bytes(snapshot)).load().expect("it was just saved")
 }
 
 /// Converts the data recovered at a start into a `MemberState`. Fails if the recovered snapshot differs from the

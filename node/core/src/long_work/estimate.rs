@@ -125,8 +125,8 @@ impl StateMachine {
     }
 
     /// Estimates the work of the transaction's range compares. They are evaluated together, so each key is read only
-    /// once. Of each stored value, only a prefix as long as the longest operand counts. A value in a file is read whole if
-    /// that operand is long too.
+    /// once. Of each stored value, only a prefix as long as the longest operand counts. A value in a file is read whole
+    /// if that operand is long too.
     fn compare_work(&self, txn: &Txn) -> usize {
         let compares = txn.range_compares();
         let operand_bytes = compares.iter().map(|compare| match &compare.target {

@@ -2,7 +2,7 @@
 //! compaction keeps the same versions as `compact` in `server/storage/mvcc/key_index.go`.
 use std::{collections::BTreeSet, ops::Bound};
 
-use super::{Footprint, Position, Record, Store};
+use super::{Position, Record, Store};
 use crate::{error::RequestError, image, limits::WORK_BYTES, types::Revision};
 
 /// The name of the bucket that holds the rows, which is hashed before them.
@@ -97,7 +97,7 @@ impl Store {
 
     fn remove_record(&mut self, position: Position) {
         if let Some(record) = self.log.remove(&position) {
-            self.footprint -= Footprint::of(&record);
+            self.footprint -= record.footprint();
         }
     }
 

@@ -3,9 +3,6 @@
 //! The bytes of long values are not counted, because a store that is loaded from a file leaves them there.
 use std::ops::{AddAssign, SubAssign};
 
-use super::Record;
-use crate::types::LeaseId;
-
 /// The memory that a record takes in the leaves of both trees, which may be half empty.
 const TREE_BYTES: u64 = 32;
 /// The branches hold a copy of one in this many keys.
@@ -35,21 +32,11 @@ pub struct Footprint {
     pub long_values: u64,
 }
 
-impl Footprint {
-    pub fn of(record: &Record) -> Footprint {
-        let fields = record.fields();
-        let key = fields.key.len();
-        // A lease has only the newest version of a key, so this is too much for the older ones.
-        let in_lease = match fields.lease {
-            LeaseId(0) => 0,
-            _ => allocated(2 * size_of::<usize>() + key) + LEASE_SLOT_BYTES,
-        };
-        Footprint {
-            stored: stored_bytes(key, fields.value.len()),
-            memory: record.allocated_bytes() + TREE_BYTES + key as u64 / KEYS_PER_SEPARATOR + in_lease,
-            long_values: u64::from(record.has_long_value()),
-        }
-    }
+/// Returns the memory that the trees take for a record with a key of this length, and that its lease takes for the key.
+/// A lease has only the newest version of a key, so this is too much for the older ones.
+pub fn references_bytes(key: usize, has_lease: bool) -> u64 {
+    let in_lease = if has_lease { allocated(2 * size_of::<usize>() + key) + LEASE_SLOT_BYTES } else { 0 };
+    TREE_BYTES + key as u64 / KEYS_PER_SEPARATOR + in_lease
 }
 
 impl AddAssign for Footprint {

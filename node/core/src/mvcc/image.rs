@@ -23,7 +23,7 @@ impl Image for Store {
         let mut log = Builder::default();
         let mut footprint = Footprint::default();
         for record in records {
-            footprint += Footprint::of(&record);
+            footprint += record.footprint();
             keys.insert(record.clone());
             log.push(record);
         }

@@ -64,7 +64,7 @@ impl Loader {
             }
             None => Record::new(&fields),
         };
-        self.footprint += Footprint::of(&record);
+        self.footprint += record.footprint();
         self.records.push(record);
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Loader {
         let mut history = Builder::default();
         for (record, obsolete) in records.into_iter().zip(obsolete) {
             match obsolete {
-                true => store.footprint -= Footprint::of(&record),
+                true => store.footprint -= record.footprint(),
                 false => history.push(record),
             }
         }

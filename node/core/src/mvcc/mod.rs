@@ -215,7 +215,7 @@ impl Store {
         self.log.check();
         for record in self.log.iter() {
             assert!(record.previous() < *record.position());
-            footprint += Footprint::of(record);
+            footprint += record.footprint();
             if let Some(before) = newest.insert(record.key(), record) {
                 assert_eq!(*before.position(), record.previous(), "{record:?} does not link to the version before it");
                 assert!(

@@ -17,7 +17,7 @@ use triomphe::{Arc, HeaderWithLength, ThinArc, UniqueArc};
 
 use super::{
     Position,
-    footprint::allocated,
+    footprint::{Footprint, allocated, references_bytes, stored_bytes},
     value::{LONG_VALUE_BYTES, LongValue, Value},
 };
 use crate::types::{LeaseId, Revision};
@@ -163,11 +163,16 @@ impl Record {
         self.head().key_bytes == 0
     }
 
-    /// The memory that the record takes, without the bytes of a long value.
-    pub(super) fn allocated_bytes(&self) -> u64 {
+    pub(super) fn footprint(&self) -> Footprint {
         const LONG_BYTES: u64 = allocated(size_of::<(Position, LongValue)>()) + LongValue::REFERENCE_BYTES;
+        let Fields { key, value, lease, .. } = self.fields();
         let own = allocated(2 * size_of::<usize>() + size_of::<Head>() + self.0.slice.len());
-        own + if self.has_long_value() { LONG_BYTES } else { 0 }
+        let long_values = u64::from(self.has_long_value());
+        Footprint {
+            stored: stored_bytes(key.len(), value.len()),
+            memory: own + long_values * LONG_BYTES + references_bytes(key.len(), lease != LeaseId(0)),
+            long_values,
+        }
     }
 
     /// Sets `previous`. There must be no other reference to the record.

@@ -68,7 +68,7 @@ impl Writer<'_> {
     }
 
     fn add(&mut self, record: Record) -> Option<Record> {
-        self.store.footprint += Footprint::of(&record);
+        self.store.footprint += record.footprint();
         let replaced = self.store.keys.insert(record.clone());
         self.store.log.insert(record.clone());
         self.changes.push(record);
@@ -86,7 +86,7 @@ impl Writer<'_> {
         let mut footprint = Footprint::default();
         for record in self.store.live(range).filter(|record| chooses(record)) {
             let tombstone = record.tombstone(self.next());
-            footprint += Footprint::of(&tombstone);
+            footprint += tombstone.footprint();
             self.changes.push(tombstone);
         }
         self.store.footprint += footprint;

@@ -31,13 +31,7 @@ fn join_schemes(urls: &[String]) -> Vec<String> {
 impl Values {
     pub fn into_flags(mut self) -> Result<Flags> {
         self.check_listeners()?;
-        // As in etcd, a configuration file may set the listen URLs without the advertised ones.
-        if !self.is_file && self.is_given("listen-client-urls") && !self.is_given("advertise-client-urls") {
-            return Err(
-                "--listen-client-urls needs --advertise-client-urls, the URLs at which clients reach this member"
-                    .into(),
-            );
-        }
+        self.check_advertised()?;
         let name = self.text("name");
         let data_dir = match self.text("data-dir") {
             dir if dir.is_empty() => format!("{name}.etcd"),
@@ -99,6 +93,17 @@ impl Values {
         let connection_threads = self.connection_threads()?;
         let flight = self.flight(&config)?;
         Ok(Flags { config, bootstrap, tls, log, connection_threads, flight, has_profiles, warnings: self.warnings })
+    }
+
+    fn check_advertised(&self) -> Result<()> {
+        // As in etcd, a configuration file may set the listen URLs without the advertised ones.
+        if !self.is_file && self.is_given("listen-client-urls") && !self.is_given("advertise-client-urls") {
+            return Err(
+                "--listen-client-urls needs --advertise-client-urls, the URLs at which clients reach this member"
+                    .into(),
+            );
+        }
+        Ok(())
     }
 
     fn flight(&mut self, config: &Config) -> Result<Option<FlightOptions>> {

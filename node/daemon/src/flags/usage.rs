@@ -178,7 +178,7 @@ pub const FLAGS: &[Flag] = &[
     number(
         "snapshot-count",
         "",
-        "fewest log entries between two snapshots to disk; a store above 1 MiB also waits for log of a quarter of its size",
+        "log entries between two snapshots to disk; above 1 MiB, the log must also grow by a quarter of the store",
     ),
     number("max-snapshots", "5", "number of snapshot files to keep; 0 keeps all"),
     number("max-wals", "5", "number of WAL files to keep; 0 keeps all"),

@@ -72,8 +72,8 @@ impl Backup {
     }
 }
 
-/// Creates a file of `bytes`. Fails if the disk would then lack the room for another checkpoint of `store_bytes` and for
-/// the log, because that would raise the alarm NOSPACE.
+/// Creates a file of `bytes`. Fails if the disk would then lack the room for another checkpoint of `store_bytes` and
+/// for the log, because that would raise the alarm NOSPACE.
 async fn create_spool(snapshots: &Snapshots, bytes: u64, store_bytes: u64) -> io::Result<Arc<dyn File>> {
     if snapshots.disk.free(&snapshots.dir).await?.is_some_and(|free| free < bytes + store_bytes + CHECKPOINT_BYTES) {
         return Err(io::ErrorKind::StorageFull.into());
@@ -102,7 +102,7 @@ mod tests {
         let mut backup = Backup::new(SnapshotEncoder::of(state.clone()).await, Some(&snapshots));
         let mut bytes = backup.next().await.unwrap().unwrap();
         if has_checkpoint {
-            let written = snapshots.write_checkpoint(state, Some(&*testing::host().clock)).await.unwrap();
+            let written = snapshots.write_checkpoint(state, None).await.unwrap();
             assert!(snapshots.install_checkpoint(&written).await.unwrap());
         }
         *disk.full.lock() = is_full.then_some(io::ErrorKind::StorageFull);

@@ -279,8 +279,8 @@ impl Checker {
         let order = repair::Order { by, run };
         let sent = repair::send(&self.host, self.handle.cluster, &listed.peer_urls, order, self.timeout()).await;
         let Err(error) = sent else { return Ok(()) };
-        // A member that stops for its repair still answers a comparison, and may be gone when the next order arrives. It
-        // serves no wrong data then, so there is no reason for an alarm.
+        // A member that stops for its repair still answers a comparison, and may be gone when the next order arrives.
+        // It serves no wrong data then, so there is no reason for an alarm.
         if by == OrderedBy::Check && !self.still_runs(listed, run).await {
             tracing::warn!(target: "repair", %member, %error, "this member has stopped since its data was compared");
             return Ok(());

@@ -120,8 +120,8 @@ impl<S: Source> Writer<S> {
     }
 }
 
-/// Finds where the rows of `bucket` are in the file that a [`Writer`] makes of `source`. Returns the offset of the value
-/// of each row that `is_wanted` accepts, in the order of the rows.
+/// Finds where the rows of `bucket` are in the file that a [`Writer`] makes of `source`. Returns the offset of the
+/// value of each row that `is_wanted` accepts, in the order of the rows.
 ///
 /// A bucket that is small enough to be stored in the directory gives no offsets.
 pub fn value_offsets<'a, S: Source>(source: &'a S, bucket: &str, is_wanted: impl Fn(&S::Row<'a>) -> bool) -> Vec<u64> {

@@ -103,8 +103,9 @@ impl View {
         view
     }
 
-    /// Frees the memory and the older files that hold long values, by moving the values to `file`. That must be the file
-    /// that [`bbolt::Writer`] has made of this view. All clones of the state machine read them from there afterwards.
+    /// Frees the memory and the older files that hold long values, by moving the values to `file`. That must be the
+    /// file that [`bbolt::Writer`] has made of this view. All clones of the state machine read them from there
+    /// afterwards.
     pub fn move_values_to(&self, file: &Arc<dyn ValueFile>) {
         let is_long = |row: &Row<'_>| matches!(row, Row::Record { record, .. } if record.has_long_value());
         let records = self.state_machine.store.versions_after(Position::default());

@@ -26,6 +26,41 @@ pub struct ComparedMember {
     #[prost(uint64, tag = "4")]
     pub run: u64,
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Standing {
+    /// It has not answered, or has compacted at another revision.
+    Unknown = 0,
+    Same = 1,
+    /// Its data is not that of a quorum of the voters.
+    Differs = 2,
+    /// The data differs, and no quorum has the same.
+    Disputed = 3,
+}
+impl Standing {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "UNKNOWN",
+            Self::Same => "SAME",
+            Self::Differs => "DIFFERS",
+            Self::Disputed => "DISPUTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UNKNOWN" => Some(Self::Unknown),
+            "SAME" => Some(Self::Same),
+            "DIFFERS" => Some(Self::Differs),
+            "DISPUTED" => Some(Self::Disputed),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MeasureRequest {
     /// The largest number of parts in a prefix.
@@ -76,39 +111,4 @@ pub struct RequestLoad {
     pub request_bytes: u64,
     #[prost(uint64, tag = "6")]
     pub response_bytes: u64,
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Standing {
-    /// It has not answered, or has compacted at another revision.
-    Unknown = 0,
-    Same = 1,
-    /// Its data is not that of a quorum of the voters.
-    Differs = 2,
-    /// The data differs, and no quorum has the same.
-    Disputed = 3,
-}
-impl Standing {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unknown => "UNKNOWN",
-            Self::Same => "SAME",
-            Self::Differs => "DIFFERS",
-            Self::Disputed => "DISPUTED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "UNKNOWN" => Some(Self::Unknown),
-            "SAME" => Some(Self::Same),
-            "DIFFERS" => Some(Self::Differs),
-            "DISPUTED" => Some(Self::Disputed),
-            _ => None,
-        }
-    }
 }

@@ -86,7 +86,10 @@ impl Flag {
                 config.segments_kept = 0;
                 config.snapshots_kept = 0;
             }
-            Flag::CountEntries => config.checkpoint_entries = Some(10),
+            Flag::CountEntries => {
+                config.checkpoint_entries = Some(10);
+                config.checkpoint_bytes = u64::MAX;
+            }
             Flag::LeaseCheckpoints => config.lease_checkpoint_ms = Some(1_000),
             Flag::ShortTimeouts => {
                 config.limits.request_timeout_ms = 200;
