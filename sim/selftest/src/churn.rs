@@ -82,7 +82,8 @@ pub fn run(days: u64, seed: u64, progress: fn(&Sample)) -> Vec<Sample> {
 /// Returns an error message if a resource has grown too much between the base day and the last day, or if too few
 /// members were removed to tell.
 pub fn growth(samples: &[Sample]) -> Option<String> {
-    let (first, last) = (samples[BASE_DAY - 1], *samples.last()?);
+    let first = samples[BASE_DAY - 1];
+    let last = *samples.last()?;
     let more = last.removed - first.removed;
     if more < (samples.len() - BASE_DAY) as u64 * 100 {
         return Some(format!("only {more} members were removed after day {BASE_DAY}, which proves nothing"));
@@ -142,7 +143,10 @@ async fn simulate(days: u64, seed: Seed, progress: fn(&Sample)) -> Vec<Sample> {
             expected_outcome: scenario.expect.outcome,
         };
         let replaced = {
-            let (cluster, recorder, time, end) = (cluster.clone(), recorder.clone(), time.clone(), options.end);
+            let cluster = cluster.clone();
+            let recorder = recorder.clone();
+            let time = time.clone();
+            let end = options.end;
             operators.spawn(async move {
                 let injector = Injector::start(&cluster, &recorder, &schedule, options);
                 time.sleep_until(end).await;

@@ -27,9 +27,11 @@ fn leads(cluster_view: &mut ClusterView, number: usize, leader: usize, term: u64
 }
 
 fn appends(cluster_view: &mut ClusterView, number: usize, index: u64) {
-    let (number, term) = (NodeNumber(number), Term(2));
+    let number = NodeNumber(number);
+    let term = Term(2);
     cluster_view.observe(number, &NodeEvent::Appended { index: Index(index), term, hash: 0 });
-    let (persist, vote) = (PersistId(index), None);
+    let persist = PersistId(index);
+    let vote = None;
     let last = Some((Index(index), term));
     cluster_view
         .observe(number, &NodeEvent::PersistStarted { persist, term, vote, commit: Index(0), last, snapshot: None });

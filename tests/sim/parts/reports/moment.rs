@@ -8,7 +8,8 @@ use detcd_history::{Event, Nanos, NodeNumber, Stamped};
 
 #[test]
 fn a_moment_has_what_is_written_and_what_is_on_its_way() {
-    let (n1, n2) = (NodeNumber(1), NodeNumber(2));
+    let n1 = NodeNumber(1);
+    let n2 = NodeNumber(2);
     let node = |event| Event::Node { node: n1, event };
     let persist = |number, index| NodeEvent::PersistStarted {
         persist: PersistId(number),

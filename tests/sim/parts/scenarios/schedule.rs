@@ -128,9 +128,11 @@ fn entry() -> impl Strategy<Value = String> {
     let fault = prop::sample::select(faults.to_vec());
     let on = prop::sample::select(on.to_vec());
     (fault, on, times).prop_map(|(fault, on, (least, more, gap, from, until))| {
-        let (most, until) = (least + more / 2, 60_000 - until);
+        let most = least + more / 2;
+        let until = 60_000 - until;
         let every = (most + gap).min(until - from);
-        let (least, most) = (least.min(every - 1), most.min(every - 1));
+        let least = least.min(every - 1);
+        let most = most.min(every - 1);
         let window = format!("from_ms = {from}, until_ms = {until}");
         format!("{fault}, on = \"{on}\", every_ms = {every}, duration_ms = [{least}, {most}], {window}")
     })
@@ -142,7 +144,8 @@ fn check_bounds(entry: &FaultEntry, faults: &[&PlannedFault]) {
     let within = |number: i64, span: Span| assert!((span.min..=span.max).contains(&number), "{number} of {span:?}");
     let mut free_from = from_ms;
     for planned in faults {
-        let (at, lasts) = (at_ms(planned), planned.lasts.as_millis() as u64);
+        let at = at_ms(planned);
+        let lasts = planned.lasts.as_millis() as u64;
         assert!(at >= free_from, "{planned} overlaps");
         free_from = at + lasts;
         assert!(free_from <= until_ms, "{planned} is too long");
