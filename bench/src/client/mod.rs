@@ -125,7 +125,7 @@ impl Connection {
 }
 
 /// The number of clients that [`make_calls`] uses.
-const CALLERS: u64 = 16;
+pub const CALLERS: u64 = 16;
 
 /// Makes `count` calls, numbered from 0. They are spread over a few clients, each with its own connection.
 pub async fn make_calls(

@@ -11,7 +11,7 @@ use super::benchmark::Benchmark;
 use crate::{
     Failure,
     cli::{Competitor, LargeOptions},
-    client::{Connection, make_calls, metrics},
+    client::{CALLERS, Connection, make_calls, metrics},
     cluster::{Cluster, End},
     measure::process::written_bytes,
     report::{Measure, Reading},
@@ -39,7 +39,7 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let setup = [
         format!("one member with kubeadm's settings; rounds: {rounds}"),
         format!(
-            "16 clients put values of {VALUE_BYTES} bytes to {KEYS} keys, and compact after {PUTS_PER_COMPACTION} puts"
+            "{CALLERS} clients put values of {VALUE_BYTES} bytes to {KEYS} keys, and compact after {PUTS_PER_COMPACTION} puts"
         ),
     ];
     let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
@@ -93,6 +93,9 @@ async fn after_checkpoint(cluster: &Cluster) -> Result<(f64, u64), Failure> {
     }
     let bytes = written_bytes(cluster.pids()[0])?;
     let [puts] = metrics(&cluster.endpoints()[0], ["etcd_mvcc_put_total"]).await;
+    if puts.is_nan() {
+        return Err(Failure::Run("cannot read the member's metric etcd_mvcc_put_total".into()));
+    }
     Ok((puts, bytes))
 }
 

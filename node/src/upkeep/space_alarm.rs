@@ -2,7 +2,7 @@
 //! member would crash, and would crash again after each restart.
 //!
 //! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the
-//! alarm. If memory was short only for a while, the member disarms it itself.
+//! alarm. If the shortage of memory passes, the process that has raised the alarm disarms it.
 use std::{path::PathBuf, time::Duration};
 
 use detcd_core::{
@@ -26,7 +26,7 @@ const GROWTH_DIVISOR: u64 = 128;
 
 pub async fn watch(config: Config, host: Host, handle: Handle) {
     let dirs = Dirs { snap: config.snap_dir(), wal: config.wal_dir.clone(), segment_bytes: config.segment_bytes };
-    let mut alarm = OwnAlarm { handle: handle.clone(), is_passing: false };
+    let mut alarm = OwnAlarm { handle: handle.clone(), must_disarm: false };
     let mut needs = MemoryNeeds::default();
     let mut memory = host.probe.memory();
     loop {
@@ -79,7 +79,7 @@ async fn wait_for_growth(host: &Host, handle: &Handle, bytes: u64) {
 struct OwnAlarm {
     handle: Handle,
     /// Whether this process has raised the alarm for a shortage that passes by itself.
-    is_passing: bool,
+    must_disarm: bool,
 }
 
 impl OwnAlarm {
@@ -91,20 +91,22 @@ impl OwnAlarm {
         let alarm = self.alarm();
         let is_raised = self.handle.view().await.is_ok_and(|view| view.alarms.iter().any(|raised| raised == alarm));
         // A shortage that seemed to pass may turn out to last, and the operator must then be told.
-        if is_raised && (is_passing || !self.is_passing) {
+        let has_become_lasting = self.must_disarm && !is_passing;
+        if is_raised && !has_become_lasting {
             return;
         }
-        self.is_passing = is_passing;
+        self.must_disarm = is_passing;
         tracing::error!(target: "room", reason, "no space is left; rejecting writes until the alarm NOSPACE is disarmed");
         // If the proposal fails, the next round finds the shortage again.
         let _ = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0)).await;
     }
 
+    /// This also disarms an alarm that the quota has raised meanwhile. The next write above the quota raises it again.
     async fn disarm_if_passed(&mut self) {
-        if self.is_passing {
+        if self.must_disarm {
             let disarmed = self.handle.propose(Command::DisarmAlarm(self.alarm()), TraceId(0)).await;
             if disarmed.is_ok_and(|answer| answer.result.is_ok()) {
-                self.is_passing = false;
+                self.must_disarm = false;
                 tracing::info!(target: "room", "there is enough memory again; disarmed the alarm NOSPACE");
             }
         }

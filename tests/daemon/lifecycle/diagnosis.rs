@@ -71,6 +71,7 @@ fn the_level_debug_logs_every_request_but_no_value() {
     for words in ["KV/Put", "/quick", "Lease/LeaseGrant"] {
         assert_eq!(logged(member, "request stats", words)["level"], "debug");
     }
+    assert!(!member.log_text().contains("/h2-"), "the libraries are quiet");
     assert!(!member.log_text().contains(SECRET));
 }
 

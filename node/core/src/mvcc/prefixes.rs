@@ -20,7 +20,8 @@ pub struct Grouping {
 }
 
 impl Grouping {
-    /// Returns the prefix of a key, which ends with a separator or is empty. A separator at the start ends no part.
+    /// Returns the prefix of a key, which ends with a separator or is empty. A leading separator does not count toward
+    /// `depth`.
     pub fn prefix(self, key: &[u8]) -> &[u8] {
         let ends = (1..key.len().min(PREFIX_BYTES_MAX)).filter(|at| key[*at] == self.separator);
         &key[..ends.take(self.depth).last().map_or(0, |at| at + 1)]
@@ -105,7 +106,9 @@ mod tests {
     fn the_groups_beyond_the_limit_are_still_counted() {
         let mut prefixes = Prefixes::new(TWO_PARTS);
         (0..GROUPS_MAX + 5).for_each(|number| prefixes.add_revision(format!("{number}/key").as_bytes(), 0));
+        prefixes.add_key(b"further/key");
         let sizes = prefixes.finish();
+        assert_eq!((sizes[0].keys, sizes[0].bytes), (1, 5 * stored_bytes("10000/key".len(), 0)));
         assert_eq!((sizes.len(), sizes[0].prefix.len(), sizes[0].revisions), (GROUPS_MAX + 1, 0, 5));
     }
 }

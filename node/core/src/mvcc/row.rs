@@ -89,7 +89,8 @@ impl Record {
         if self.is_tombstone() { wire::put_bytes(KeyValue::KEY, self.key(), out) } else { self.fields().put_proto(out) }
     }
 
-    /// Moves a long value to a file that has the value of this record's row at `offset`, or else to memory.
+    /// Moves a long value to `file`, in which the row's encoded `KeyValue` begins at `offset`. Without an offset, it
+    /// moves the value to memory.
     pub(crate) fn move_value_to(&self, file: &Arc<dyn ValueFile>, offset: Option<u64>) {
         let fields = self.fields();
         match (fields.value, offset) {

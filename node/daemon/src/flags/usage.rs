@@ -178,7 +178,7 @@ pub const FLAGS: &[Flag] = &[
     number(
         "snapshot-count",
         "",
-        "log entries between two snapshots to disk; above 1 MiB, the log must also grow by a quarter of the store",
+        "log entries after which a snapshot to disk is due, once the log also has a quarter of the store's size",
     ),
     number("max-snapshots", "5", "number of snapshot files to keep; 0 keeps all"),
     number("max-wals", "5", "number of WAL files to keep; 0 keeps all"),

@@ -22,9 +22,11 @@ use tracing::{
     field::{Field, Visit},
 };
 use tracing_subscriber::{
-    filter::LevelFilter,
+    filter::{LevelFilter, filter_fn},
     fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
+    layer::SubscriberExt,
     registry::LookupSpan,
+    util::SubscriberInitExt,
 };
 
 use self::file::LogFile;
@@ -74,6 +76,11 @@ pub fn start(options: &LogOptions) -> Result<(), String> {
         .log_internal_errors(false)
         .event_format(LineFormat { json: options.json })
         .with_writer(Mutex::new(outputs))
+        .finish()
+        // At the level `debug`, the libraries would log each frame of HTTP/2, and so hide the requests.
+        .with(filter_fn(|line| {
+            *line.level() <= Level::INFO || line.module_path().is_some_and(|path| path.starts_with("detcd"))
+        }))
         .init();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The service `detcdpb.Usage`, which etcd does not have: shows what fills the store, and who causes the load.
+//! The service `detcdpb.Usage`, which etcd does not have: shows what fills the store, and which clients cause the load.
 use std::time::Duration;
 
 use detcd_core::{

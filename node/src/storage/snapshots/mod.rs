@@ -346,16 +346,16 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Says whether a checkpoint must be written without pauses, because new values fill the memory meanwhile.
-    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+    /// Sets whether a checkpoint must be written without pauses, because new values fill the memory meanwhile.
+    pub fn set_urgent(&self, is_urgent: bool) {
         self.shared.is_urgent.store(is_urgent, Relaxed);
     }
 
     /// Writes a checkpoint's files under temporary names and syncs them. Removes them if that fails. If the member
     /// keeps running, the long values of the snapshot are read from the new file afterwards.
     ///
-    /// With a `clock`, the write is throttled: after each chunk it pauses for as long as the chunk took. Pass `None`
-    /// for the last checkpoint before the member stops.
+    /// With a `clock`, the write pauses after each chunk for as long as the chunk took, unless it is urgent
+    /// ([`Snapshots::set_urgent`]). Pass `None` for the last checkpoint before the member stops.
     pub async fn write_checkpoint(&self, snapshot: Snapshot, clock: Option<&dyn Clock>) -> io::Result<Written> {
         let names = ["db", "snap"].map(|kind| self.temporary_name(kind));
         let result = self.write_files(snapshot, &names, clock).await;

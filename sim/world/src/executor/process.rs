@@ -132,13 +132,14 @@ impl Process {
         true
     }
 
-    /// Sets what happens if the node in this process aborts. The process is killed afterwards.
+    /// Sets what happens if the node in this process aborts. The process is killed afterwards. Without a handler, an
+    /// abort is a panic.
     pub fn on_abort(&self, handler: impl FnOnce(Failure) + Send + 'static) {
         *self.0.on_abort.lock() = Some(Box::new(handler));
     }
 
     fn aborted(&self, failure: Failure) {
-        // A task runs on to its next wait after a fault has killed its process, and its disk fails in that time.
+        // Ignore the abort of a killed process. Its task runs on to its next wait, and its disk fails in that time.
         if !self.is_killed() {
             let handler = self.0.on_abort.lock().take();
             handler.unwrap_or_else(|| panic!("a process has aborted: {failure}"))(failure);

@@ -74,6 +74,7 @@ fn state_with(mixture: &[Keys]) -> StateMachine {
     state.skip_entry(Index(1), Term(1));
     for (kind, keys) in (1..).zip(mixture) {
         for number in 0..keys.count {
+            // Scatter the keys. They stay distinct, because 1,009 is a prime above their count.
             let key = format!("{kind}/{:0width$}", number * 7_919 % 1_009, width = keys.key_bytes - 2);
             let lease = LeaseId(keys.per_lease.map_or(0, |per_lease| kind * 10_000 + (number / per_lease) as i64));
             let _ = state.leases.grant(lease, 60, None); // It may exist already, or be 0.

@@ -117,7 +117,9 @@ impl CompareList {
                 }
                 (demand, record) => demand.is_met_by(record),
             };
-            self.failed.extend((!is_met).then_some(txn));
+            if !is_met {
+                self.failed.push(txn);
+            }
         }
         self.of_ranges.decide(store, &self.values, &mut self.failed);
         self.failed
@@ -140,8 +142,8 @@ mod tests {
     const FILLERS: u16 = 600;
 
     /// Returns a value that repeats a byte. Some of the lengths make it a long value.
-    fn value_of(byte: u8, length: u8) -> Vec<u8> {
-        vec![byte; [0, 1, 2, LONG_VALUE_BYTES, LONG_VALUE_BYTES + 1][usize::from(length)]]
+    fn value_of(byte: u8, length_index: u8) -> Vec<u8> {
+        vec![byte; [0, 1, 2, LONG_VALUE_BYTES, LONG_VALUE_BYTES + 1][usize::from(length_index)]]
     }
 
     fn compare() -> impl Strategy<Value = Compare> {

@@ -17,7 +17,7 @@ use crate::{
     },
     error::{BAD_VALUE, Error, Result},
     go, json,
-    output::{Printer, Text},
+    output::{Format, Printer, Text},
     table, utl,
 };
 
@@ -40,6 +40,10 @@ const ADDING_TIME: Duration = Duration::from_secs(60);
 
 fn top(args: &Args) -> Result<()> {
     let grouping = grouping(args)?;
+    if Printer::new(args)?.format == Format::Fields {
+        let error = Error::new(BAD_VALUE, "fields not supported as output format");
+        return Err(error.advise("give simple, table, json or protobuf"));
+    }
     if args.words.is_empty() {
         return block_on(of_member(args, grouping));
     }
@@ -48,7 +52,9 @@ fn top(args: &Args) -> Result<()> {
 
 fn grouping(args: &Args) -> Result<Grouping> {
     let [separator] = args.bytes("separator")[..] else {
-        return Err(Error::new(BAD_VALUE, "--separator is not a single byte").advise("give one character, such as /"));
+        return Err(
+            Error::new(BAD_VALUE, "--separator is not a single byte").advise("give one ASCII character, such as /")
+        );
     };
     let depth =
         u8::try_from(args.number("depth")).map_err(|_| Error::new(BAD_VALUE, "--depth is not from 0 to 255"))?;
@@ -78,10 +84,13 @@ async fn of_member(args: &Args, grouping: Grouping) -> Result<()> {
 }
 
 fn print(args: &Args, printer: Printer, mut measurement: Measurement, time: Duration) -> Result<()> {
+    let rows = |measurement: &Measurement| measurement.prefixes.len() + measurement.requests.len();
+    let all_rows = rows(&measurement);
     if let Ok(limit @ 1..) = usize::try_from(args.number("limit")) {
         measurement.prefixes.truncate(limit);
         measurement.requests.truncate(limit);
     }
+    let omitted = all_rows - rows(&measurement);
     let Measurement { prefixes, requests } = &measurement;
     let tables = |text: &mut Text| {
         let sizes = Vec::from_iter(prefixes.iter().map(size_row));
@@ -91,6 +100,9 @@ fn print(args: &Args, printer: Printer, mut measurement: Measurement, time: Dura
             let titles = ["Client", "Method", "Prefix", "Requests", "Received", "Sent"];
             text.line(format_args!("\nRequests to this member in {}:", go::duration(time)));
             text.raw(&[table::draw(&titles, &loads).trim_end().as_bytes()]);
+        }
+        if omitted > 0 {
+            text.line(format_args!("Omitted rows: {omitted}. --limit 0 shows all."));
         }
     };
     let object = || {
@@ -109,7 +121,7 @@ fn escaped(prefix: &[u8]) -> String {
 }
 
 fn cell(text: String) -> String {
-    if text.is_empty() { "(other)".to_owned() } else { text }
+    if text.is_empty() { "(none)".to_owned() } else { text }
 }
 
 fn size_row(size: &PrefixSize) -> Vec<String> {
@@ -117,13 +129,16 @@ fn size_row(size: &PrefixSize) -> Vec<String> {
 }
 
 fn load_row(load: &RequestLoad) -> Vec<String> {
+    // A member measures the sizes only for the service KV, in which no successful call is empty.
+    let is_measured = load.request_bytes + load.response_bytes > 0;
+    let size = |bytes| if is_measured { go::size(bytes) } else { "-".to_owned() };
     vec![
         cell(escaped(load.client.as_bytes())),
         load.method.clone(),
         cell(escaped(&load.prefix)),
         load.requests.to_string(),
-        go::size(load.request_bytes),
-        go::size(load.response_bytes),
+        size(load.request_bytes),
+        size(load.response_bytes),
     ]
 }
 
