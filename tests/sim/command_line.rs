@@ -514,9 +514,9 @@ fn power_makes_the_folder_of_its_report_before_it_measures() {
 
 #[test]
 fn the_log_of_the_members_shows_a_slow_disk() {
-    let stall = "kind = 'slow_fsync', stalled = true, on = 'leader', at_ms = [500], duration_ms = 1_500";
+    let stall = "kind = 'slow_fsync', stalled = true, on = 'leader', at_ms = [1_500], duration_ms = 1_500";
     let file = folder("slow-disk").join("scenario.toml");
-    fs::write(&file, format!("claim = 'Any.'\nrun_ms = 3_000\nfaults = [{{ {stall} }}]")).expect("it can be written");
+    fs::write(&file, format!("claim = 'Any.'\nrun_ms = 4_000\nfaults = [{{ {stall} }}]")).expect("it can be written");
     let output = cargo_sim(&["run", &file.display().to_string(), "--no-save", "--log", "wal=warn"]);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(text.contains("slow fdatasync took=1.") && text.contains("expected-duration=1s"), "{text}");
