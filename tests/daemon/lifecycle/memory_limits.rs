@@ -68,7 +68,7 @@ struct Writer {
 impl Writer {
     async fn to(member: &Member) -> Writer {
         let channel = Channel::connect(member.site()).await.expect("it listens");
-        Writer { kv: kv(member.site()).await, leases: LeaseClient::with_origin(channel, origin(&member.site())) }
+        Writer { kv: kv(member.site()).await, leases: LeaseClient::with_origin(channel, origin(member.site())) }
     }
 
     /// Writes one transaction, whose keys have the numbers from `first` on. Returns its revision.
@@ -120,7 +120,7 @@ async fn watch(member: &Member, count: usize) -> (Streaming<WatchResponse>, usiz
     };
     let channel = Channel::connect(member.site()).await.expect("it listens");
     let requests = stream::iter((0..count).map(create)).chain(stream::pending());
-    let mut client = WatchClient::with_origin(channel, origin(&member.site()));
+    let mut client = WatchClient::with_origin(channel, origin(member.site()));
     let mut answers = client.watch(requests).await.expect("a stream").into_inner();
     let mut refused = 0;
     for _ in 0..count {
