@@ -23,6 +23,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
 /// The next check runs early once the data has grown by `1 / GROWTH_DIVISOR` of the memory limit.
 const GROWTH_DIVISOR: u64 = 128;
+/// The memory for the buffers through which a snapshot is received and read. A large snapshot takes more, but it comes
+/// with a larger limit, whose last eighth has room for that.
+const LOADER_BUFFER_BYTES: u64 = 16 << 20;
 
 pub async fn watch(config: Config, host: Host, handle: Handle) {
     let dirs = Dirs { snap: config.snap_dir(), wal: config.wal_dir.clone(), segment_bytes: config.segment_bytes };
@@ -56,7 +59,7 @@ async fn holdings(handle: &Handle) -> Option<Holdings> {
     Some(Holdings {
         index: view.memory_bytes(),
         watches: handle.status().watches as u64 * WATCH_BYTES,
-        loader: view.store.records() as u64 * LOADER_BYTES,
+        loader: view.store.records() as u64 * LOADER_BYTES + LOADER_BUFFER_BYTES,
         has_peers: view.membership.members().len() > 1,
     })
 }
