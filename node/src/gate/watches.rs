@@ -56,7 +56,8 @@ impl Watches {
     /// the member has no memory left for it.
     pub fn request(&mut self, request: Request) {
         let Request::Create(create) = request else { return self.push(request) };
-        if self.gate.handle.memory.refuses_watches() {
+        let handle = &self.gate.handle;
+        if handle.memory.watches_max().is_some_and(|max| handle.status().watches as u64 >= max) {
             return self.push(Request::Refused(NO_MEMORY));
         }
         let start = create.start;

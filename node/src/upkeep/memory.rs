@@ -28,7 +28,7 @@ pub struct Holdings {
 pub struct Verdict {
     /// See [`MemoryPressure::room_for_values`](crate::shared::memory_pressure::MemoryPressure::room_for_values).
     pub room_for_values: Option<u64>,
-    pub refuses_watches: bool,
+    pub watches_max: Option<u64>,
     pub shortage: Option<Shortage>,
 }
 
@@ -78,11 +78,15 @@ impl MemoryNeeds {
         } else {
             None
         };
+        // Some watches always fit, even if the data alone is too much, because many clients cannot do without them.
+        let for_watches = match used > max - max / 16 {
+            true => watches,
+            false => (allowed + watches).saturating_sub(lasting + values).max(max / 16),
+        };
         Verdict {
             // A value takes up to a quarter more memory than the bytes that were put.
             room_for_values: (values > room).then_some(room - room / 4),
-            // Some watches always fit, even if the data alone is too much, because many clients cannot do without them.
-            refuses_watches: used > max - max / 16 || lasting + values > allowed && watches > max / 16,
+            watches_max: Some(for_watches / WATCH_BYTES),
             shortage: need.map(|need| Shortage { reason: format!("the process {need}: {advice}"), is_passing }),
         }
     }
@@ -143,8 +147,9 @@ mod tests {
 
     #[test]
     fn watches_are_still_accepted_when_writes_are_stopped_but_not_up_to_the_limit() {
-        let with = |watches| judge(10, 360 + watches, Holdings { watches: watches * MB, ..index(350, true) });
-        assert!(with(50).shortage.is_some() && !with(50).refuses_watches);
-        assert!(with(51).refuses_watches);
+        let room = |used, megabytes| judge(10, used, index(megabytes, true)).watches_max;
+        assert_eq!(room(110, 100), Some((700 - 10 - 201) * MB / WATCH_BYTES));
+        assert_eq!(room(410, 400), Some(50 * MB / WATCH_BYTES));
+        assert_eq!(room(760, 400), Some(0));
     }
 }

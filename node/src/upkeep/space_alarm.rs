@@ -46,7 +46,7 @@ pub async fn watch(config: Config, host: Host, handle: Handle) {
             },
             None => Verdict::default(),
         };
-        handle.memory.set(verdict.room_for_values, verdict.refuses_watches);
+        handle.memory.set(verdict.room_for_values, verdict.watches_max);
         match of_disk.map(|reason| Shortage { reason, is_passing: false }).or(verdict.shortage) {
             Some(shortage) => alarm.raise(shortage).await,
             None => alarm.disarm_if_passed().await,
