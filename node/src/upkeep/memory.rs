@@ -8,7 +8,8 @@ use crate::runtime::host::Memory;
 
 /// Memory counts as permanently used once it has been in use for this many consecutive checks.
 const LASTING_CHECKS: usize = 300;
-/// The memory of a watch, in bytes. Whatever a watch takes beyond this counts once it has lasted.
+/// The bytes of memory that the member counts for each watch. If watches use more, [`MemoryNeeds`] counts the excess
+/// once it has been in use for [`LASTING_CHECKS`] checks.
 pub const WATCH_BYTES: u64 = 1 << 10;
 /// However short memory is, a checkpoint waits until values take the limit divided by this number. It would free too
 /// little otherwise.

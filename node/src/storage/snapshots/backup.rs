@@ -1,4 +1,4 @@
-//! The bytes of a snapshot that a client reads, at whatever speed it likes.
+//! Produces the bytes of a backup, which is a snapshot that a client downloads. The client may read it very slowly.
 //!
 //! A backup is encoded from a clone of the state machine. That clone keeps all data alive that the store has dropped
 //! since, both in memory and in the files of old checkpoints. So if a backup lasts until the next checkpoint, its rest
