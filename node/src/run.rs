@@ -156,8 +156,8 @@ async fn start(config: &Config, host: &Host, wrap: Wrap<'_>) -> Result<Started, 
         tasks::spawn(peers::serve(context.clone(), listener));
     }
     let leader_lost = Arc::<Notify>::default();
-    let api = Api::new(config, host, &handle, directory, metrics.clone(), leader_lost.clone());
-    let api = Api { snapshots: Some(storage.snapshots().clone()), ..api };
+    let snapshots = storage.snapshots().clone();
+    let api = Api::new(config, host, &handle, directory, snapshots, metrics.clone(), leader_lost.clone());
     for listener in observers {
         tasks::spawn(pages::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
     }

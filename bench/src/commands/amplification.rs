@@ -1,7 +1,7 @@
 //! Measures how many bytes a member writes to its disk for each small put, while it holds much other data.
 //!
 //! A member writes most of these bytes in its checkpoints. So the measurement begins and ends when a checkpoint is
-//! done.
+//! done. detcd needs about 1,500 puts for each MB that it stores, so a large store takes several minutes.
 use std::{ffi::OsString, fs, pin::pin, time::Duration};
 
 use detcd_node::proto::etcdserverpb::PutRequest;
@@ -26,6 +26,8 @@ const KEYS: u64 = 5_000;
 const PUTS_PER_COMPACTION: u64 = 100_000;
 /// The fewest checkpoints that a measurement covers. It also covers at least one compaction.
 const CHECKPOINTS: u64 = 3;
+/// A measurement fails after this many puts for each MB that is stored, and for 1,000 MB more.
+const PUTS_PER_MB_MAX: u64 = 5_000;
 const POLL: Duration = Duration::from_millis(10);
 
 const WRITTEN: Measure = Measure { name: "bytes written for a put", decimals: 0, headline: true };
@@ -43,44 +45,44 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
         ),
     ];
     let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
-    let round = async |competitor: &Competitor, _: &str| {
+    let round = async |competitor: &Competitor, place: &str| {
         let mut cluster = Cluster::start(&competitor.binary, 1, dir, kubeadm_environment()).await?;
         objects.fill(&cluster.endpoints()).await?;
         // After a restart, the first checkpoint comes soon.
         cluster.restart(End::Stop, kubeadm_environment()).await?;
-        let readings = select(pin!(measure(&cluster)), pin!(put_forever(&cluster))).await.factor_first().0?;
+        let putting = put_up_to(&cluster, (data_mb + 1_000) * PUTS_PER_MB_MAX);
+        let readings = select(pin!(measure(&cluster, place)), pin!(putting)).await.factor_first().0?;
         Ok(vec![readings])
     };
     benchmark.run(setup, vec![format!("{data_mb} MB stored")], round).await
 }
 
-/// Returns only on a failure.
-async fn put_forever(cluster: &Cluster) -> Result<Vec<Reading>, Failure> {
+/// Makes the puts that are measured. Fails if the measurement has not ended after `puts_max` of them.
+async fn put_up_to(cluster: &Cluster, puts_max: u64) -> Result<Vec<Reading>, Failure> {
     let data = Data::new(KEYS, KeyOrder::Sequential, VALUE_BYTES);
     let put = async |connection: &mut Connection, number| {
         let key = format!("/registry/leases/kube-node-lease/node-{:05}", number % KEYS).into();
         connection.kv.put(PutRequest { key, value: data.value(number), ..Default::default() }).await.map(drop)
     };
     let endpoints = cluster.endpoints();
-    loop {
+    for _ in 0..puts_max / PUTS_PER_COMPACTION {
         make_calls(&endpoints, PUTS_PER_COMPACTION, &put).await?;
         compact(&endpoints[0]).await?;
     }
+    Err(Failure::Run(format!("{puts_max} puts have caused too few new files member/snap/*.snap")))
 }
 
-async fn measure(cluster: &Cluster) -> Result<Vec<Reading>, Failure> {
+async fn measure(cluster: &Cluster, place: &str) -> Result<Vec<Reading>, Failure> {
     let (puts_before, bytes_before) = after_checkpoint(cluster).await?;
     let mut checkpoints = 0;
     loop {
         let (puts, bytes) = after_checkpoint(cluster).await?;
         let puts = puts - puts_before;
+        let written = (bytes - bytes_before) as f64 / puts;
         checkpoints += 1;
+        eprintln!("{place}, checkpoint {checkpoints}: {puts} puts, {written:.0} bytes for each");
         if checkpoints >= CHECKPOINTS && puts >= PUTS_PER_COMPACTION as f64 {
-            return Ok(vec![
-                (WRITTEN, (bytes - bytes_before) as f64 / puts),
-                (PUTS, puts),
-                (COVERED, checkpoints as f64),
-            ]);
+            return Ok(vec![(WRITTEN, written), (PUTS, puts), (COVERED, checkpoints as f64)]);
         }
     }
 }

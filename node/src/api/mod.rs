@@ -85,7 +85,7 @@ pub struct Api {
     pub request_log: RequestLog,
     pub load_meter: Arc<LoadMeter>,
     /// The directory in which a slow backup may keep a file.
-    pub snapshots: Option<Snapshots>,
+    pub snapshots: Snapshots,
     /// The host, which provides the clock for deadlines and the network for requests to other members.
     pub host: Host,
     pub long_reads: Budget,
@@ -121,6 +121,7 @@ impl Api {
         host: &Host,
         handle: &Handle,
         directory: Arc<DirectoryId>,
+        snapshots: Snapshots,
         metrics: Arc<Metrics>,
         leader_lost: Arc<Notify>,
     ) -> Api {
@@ -138,7 +139,7 @@ impl Api {
             metrics,
             request_log: RequestLog::new(config.slow_requests),
             load_meter: Arc::default(),
-            snapshots: None,
+            snapshots,
             host: host.clone(),
             long_reads: Budget::new(config.long_reads),
             long_requests: Budget::new(config.long_reads.div_ceil(2)),

@@ -40,7 +40,10 @@ use crate::{
         },
         tasks,
     },
-    storage::directory_id::{Beginning, DirectoryId},
+    storage::{
+        directory_id::{Beginning, DirectoryId},
+        snapshots::Snapshots,
+    },
 };
 
 /// A disk with files in memory. Every operation completes at once and is durable.
@@ -301,6 +304,12 @@ impl Probe for Notes {
 pub fn directory() -> Arc<DirectoryId> {
     let opened = DirectoryId::open(Arc::<Memory>::default(), Path::new("/data"), 1, Beginning::Joined).now_or_never();
     Arc::new(opened.expect("files in memory never wait").expect("there is room"))
+}
+
+/// Returns an empty directory of snapshots.
+pub fn snapshots() -> Snapshots {
+    let opened = Snapshots::open(Arc::<Memory>::default(), Path::new("/snap"), 5).now_or_never();
+    opened.expect("files in memory never wait").expect("there is room").0
 }
 
 /// Returns a handle without a driver: inputs stay in the inbox.

@@ -248,6 +248,8 @@ mod tests {
     use super::*;
     use crate::shared::testing;
 
+    const MIB: u64 = 1 << 20;
+
     #[tokio::test]
     async fn a_checkpoint_is_due_after_the_snapshot_in_use() {
         let host = testing::host();
@@ -271,7 +273,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_count_of_entries_never_makes_a_write_cost_more_than_a_share_of_the_store() {
-        const MIB: u64 = 1 << 20;
         let host = testing::host();
         let (snapshots, _) = Snapshots::open(host.disk.clone(), Path::new("/snap"), 5).await.unwrap();
         let state = testing::snapshot_with(std::iter::repeat_n(vec![7; MIB as usize].into(), 8)).0;
@@ -288,6 +289,23 @@ mod tests {
             assert!(is_due(entries, Writes { put: 257 * MIB, ..log(MIB) }), "much was put during the last one");
             assert!(is_due(entries, Writes { room: Some(MIB), ..log(2 * MIB) }), "memory is short");
         }
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_stops_pausing_once_much_has_been_put_since_it_began() {
+        let snapshots = testing::snapshots();
+        let config = Config::new("n1", Path::new("/data"));
+        let mut checkpoints = Checkpoints::new(&config, testing::host(), snapshots.clone(), None);
+        let put = |mebibytes| Writes { put: mebibytes * MIB, ..Writes::default() };
+        checkpoints.begin(put(1_000), &testing::snapshot(5).0, |_, _| {});
+        let is_urgent = |writes, store_bytes| {
+            checkpoints.keep_pace(writes, store_bytes);
+            snapshots.is_urgent()
+        };
+        assert!(!is_urgent(put(1_016), 0));
+        assert!(is_urgent(put(1_017), 0));
+        assert!(!is_urgent(put(1_017), 2_048 * MIB), "a larger store has more room for new values");
+        assert!(is_urgent(Writes { room: Some(MIB), ..put(1_001) }, 0), "memory is short");
     }
 
     #[tokio::test]

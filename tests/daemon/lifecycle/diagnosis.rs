@@ -1,15 +1,16 @@
 //! An operator finds out which requests are slow, what fills the store, and who causes the load.
+use detcd_node::proto::etcdserverpb::RangeRequest;
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
-    clients::calls::{make_leader, runtime},
+    clients::calls::{kv, make_leader, runtime},
     cluster::Member,
     files,
     process::{self, Output},
     wait,
 };
 use serde_json::{Value, json};
-use std::{process::Command, thread};
+use std::{process::Command, thread, time::Instant};
 
 const SECRET: &str = "a-value-that-no-log-may-show";
 
@@ -59,6 +60,30 @@ fn slow_requests_are_logged_in_the_words_of_etcd_even_if_their_client_has_given_
     let read = logged(member, "apply request took too long", "/slow0");
     assert_eq!([&read["expected-duration"], &read["request"]], ["100ms", r#"key:"/slow/" range_end:"/slow0" "#]);
     assert!(!member.log_text().contains(SECRET));
+}
+
+#[test]
+fn a_flood_of_slow_requests_is_counted_and_not_logged() {
+    /// The log takes this many lines at once, and then one each second.
+    const BURST: u64 = 20;
+    let Some(cluster) = start(1, &[("warning-unary-request-duration", "1ns")]) else { return };
+    let member = &cluster.members[0];
+    let runtime = runtime();
+    let mut client = runtime.block_on(kv(member.site()));
+    let began = Instant::now();
+    let lines = || {
+        let log = member.log_text();
+        Vec::from_iter(log.lines().filter(|line| line.contains("/flood")).flat_map(serde_json::from_str::<Value>))
+    };
+    wait::until("a line says how many were left out before it", || {
+        for _ in 0..BURST {
+            let request = RangeRequest { key: "/flood".into(), ..Default::default() };
+            runtime.block_on(client.range(request)).expect("an answer");
+        }
+        lines().iter().any(|line| line["msg"] == "request stats" && line["suppressed"].as_u64() > Some(0))
+    });
+    let count = lines().iter().filter(|line| line["msg"] == "request stats").count() as u64;
+    assert!(count <= BURST + 1 + began.elapsed().as_secs(), "{count} lines in {:?}", began.elapsed());
 }
 
 #[test]

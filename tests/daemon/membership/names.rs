@@ -104,6 +104,15 @@ fn records_come_by_priority_also_if_they_do_not_fit_into_a_datagram() {
     assert!(printed.contains("lookup _etcd-client._tcp.other.test: no such host"), "{printed}");
 }
 
+#[test]
+#[cfg_attr(any(no_network, no_python), ignore = "needs network namespaces and Python")]
+fn a_record_with_a_dot_as_its_target_names_no_host() {
+    let printed = run("names $zone $server=SRV:0:.:2380 $client=SRV:0:.:2379
+        member etcd.example.test
+        etcdctl --discovery-srv etcd.example.test get key 2>&1 || true");
+    assert!(printed.contains("lookup _etcd-client._tcp.etcd.example.test: no such host"), "{printed}");
+}
+
 /// A member must start without DNS, because the name servers may store their records in this very cluster.
 #[test]
 #[cfg_attr(any(no_network, no_python), ignore = "needs network namespaces and Python")]

@@ -20,7 +20,7 @@ Zone = dict[bytes, list[tuple[int, bytes]]]
 
 
 def encode(name: str) -> bytes:
-    return b"".join(bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0"
+    return b"".join(bytes([len(label)]) + label.encode() for label in name.split(".") if label) + b"\0"
 
 
 def read_zone(records: list[str]) -> Zone:

@@ -234,7 +234,15 @@ mod tests {
     async fn the_wait_for_the_first_leader_counts_towards_the_timeout_of_a_call() {
         let host = Host { clock: Arc::new(testing::TimesOut), ..testing::host() };
         let config = Config::new("n1", Path::new("/data"));
-        let api = Api::new(&config, &host, &testing::handle(), testing::directory(), Arc::default(), Arc::default());
+        let api = Api::new(
+            &config,
+            &host,
+            &testing::handle(),
+            testing::directory(),
+            testing::snapshots(),
+            Arc::default(),
+            Arc::default(),
+        );
         let empty_message = Body::new(Full::new(Bytes::from_static(&[0; 5])));
         let request = Request::post("/etcdserverpb.Lease/LeaseGrant").header("hasleader", "true");
         let response = answer(Arc::new(api), request.body(empty_message).unwrap()).now_or_never();

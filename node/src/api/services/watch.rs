@@ -407,7 +407,15 @@ mod tests {
         let frames: Vec<_> = frames.collect();
         let requests = decode(Full::new(Bytes::from(frames.concat())), false, 1 << 20);
         let config = Config::new("test", "/data");
-        let api = Api::new(&config, &testing::host(), &handle, testing::directory(), Arc::default(), Arc::default());
+        let api = Api::new(
+            &config,
+            &testing::host(),
+            &handle,
+            testing::directory(),
+            testing::snapshots(),
+            Arc::default(),
+            Arc::default(),
+        );
         WatchStream::open(Arc::new(api), Credentials::default(), requests, Box::pin(std::future::pending()))
     }
 

@@ -17,8 +17,9 @@ pub struct Backup {
     source: Source,
     /// The number of bytes that [`Backup::next`] has not returned yet.
     remaining: u64,
-    /// The directory of snapshots, and the index of the one that was in use when the backup last looked.
-    directory: Option<(Snapshots, Index)>,
+    snapshots: Snapshots,
+    /// The index of the snapshot that was in use when the backup last looked.
+    seen: Index,
 }
 
 enum Source {
@@ -28,10 +29,13 @@ enum Source {
 }
 
 impl Backup {
-    /// Begins a backup. Without `snapshots` it never uses a file.
-    pub fn new(encoder: SnapshotEncoder, snapshots: Option<&Snapshots>) -> Backup {
-        let directory = snapshots.map(|snapshots| (snapshots.clone(), snapshots.index_in_use()));
-        Backup { remaining: encoder.total_len(), source: Source::Encoder(encoder), directory }
+    pub fn new(encoder: SnapshotEncoder, snapshots: &Snapshots) -> Backup {
+        Backup {
+            remaining: encoder.total_len(),
+            source: Source::Encoder(encoder),
+            snapshots: snapshots.clone(),
+            seen: snapshots.index_in_use(),
+        }
     }
 
     pub async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
@@ -51,9 +55,7 @@ impl Backup {
     }
 
     async fn spool_if_outdated(&mut self) -> io::Result<()> {
-        let (Source::Encoder(encoder), Some((snapshots, seen))) = (&mut self.source, &mut self.directory) else {
-            return Ok(());
-        };
+        let Backup { source: Source::Encoder(encoder), snapshots, seen, .. } = self else { return Ok(()) };
         if self.remaining <= CHUNK_BYTES || std::mem::replace(seen, snapshots.index_in_use()) == *seen {
             return Ok(());
         }
@@ -99,7 +101,7 @@ mod tests {
         let disk = Arc::new(Memory::default());
         let (mut snapshots, _) = Snapshots::open(disk.clone(), Path::new("/snap"), 5).await.unwrap();
         let state = testing::snapshot_with((0..8).map(|byte| Bytes::from(vec![byte; 1 << 20])));
-        let mut backup = Backup::new(SnapshotEncoder::of(state.clone()).await, Some(&snapshots));
+        let mut backup = Backup::new(SnapshotEncoder::of(state.clone()).await, &snapshots);
         let mut bytes = backup.next().await.unwrap().unwrap();
         if has_checkpoint {
             let written = snapshots.write_checkpoint(state, None).await.unwrap();

@@ -351,6 +351,10 @@ impl Snapshots {
         self.shared.is_urgent.store(is_urgent, Relaxed);
     }
 
+    pub fn is_urgent(&self) -> bool {
+        self.shared.is_urgent.load(Relaxed)
+    }
+
     /// Writes a checkpoint's files under temporary names and syncs them. Removes them if that fails. If the member
     /// keeps running, the long values of the snapshot are read from the new file afterwards.
     ///
@@ -389,7 +393,7 @@ impl Snapshots {
         while let Some(chunk) = if is_last { encoder.next_and_go_on().await } else { encoder.next().await } {
             file.append(chunk).await?;
             if file.len() < encoder.total_len()
-                && !self.shared.is_urgent.load(Relaxed)
+                && !self.is_urgent()
                 && let (Some(clock), Some(before)) = (clock, begun)
             {
                 clock.sleep(clock.now().saturating_sub(before).min(PAUSE_MAX)).await;

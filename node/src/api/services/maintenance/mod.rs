@@ -126,7 +126,7 @@ impl Maintenance for Api {
         let view = self.view_for_root(&self.credentials(request.metadata())).await?;
         let timer = Timer::begin(&self.metrics, &self.host.clock, |operations| &operations.snapshots_read);
         let snapshot = Snapshot(Box::new(StateMachine::clone(&view)));
-        let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone(), self.snapshots.as_ref()).await;
+        let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone(), &self.snapshots).await;
         drop(view);
         let messages = messages.inspect(move |_| {
             let _ = &timer; // Keep the timer alive until the stream ends.

@@ -34,7 +34,7 @@ struct Sending {
 pub async fn messages(
     snapshot: Snapshot,
     encoders: Budget,
-    directory: Option<&Snapshots>,
+    directory: &Snapshots,
 ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + use<> {
     let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
     let encoder = SnapshotEncoder::for_client(snapshot, encoders).await;
