@@ -69,7 +69,7 @@ pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> 
         return Err(text.line_at(text.line).expected("no `--initial` for a set, which is empty at first"));
     }
     let decide = |order, operations: &[Operation<SetOp>]| {
-        let Some(WrongRead { read, add, expected }) = first_wrong_read(operations) else {
+        let Some(WrongRead { read, witness, expected }) = first_wrong_read(operations) else {
             return (Verdict::Linearizable, Vec::new());
         };
         let wrong = &operations[read];
@@ -82,7 +82,7 @@ pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> 
             stuck: vec![Stuck { op: history.describe(wrong, order), expected: vec![expected], more_expected: false }],
             order: Vec::new(),
         };
-        (Verdict::Violation(violation), add.into_iter().chain([read]).collect())
+        (Verdict::Violation(violation), witness.into_iter().chain([read]).collect())
     };
     judge_with(text, history, |op| op.key.as_deref(), SetOp::has_answer, options, decide)
 }

@@ -125,8 +125,23 @@ mod tests {
     }
 
     #[test]
-    fn an_element_without_an_answer_may_come_and_go() {
-        assert_eq!(judge(&["1 add 5", "1 unknown", "2 read", "2 ok [5]", "3 read", "3 ok []"]), "linearizable");
+    fn an_element_without_an_answer_may_come_late_but_must_not_go() {
+        let lost = "every element of an earlier read, including 5";
+        assert_eq!(judge(&["1 add 5", "1 unknown", "2 read", "2 ok []", "3 read", "3 ok [5]"]), "linearizable");
+        assert_eq!(judge(&["1 add 5", "1 unknown", "2 read", "3 read", "2 ok [5]", "3 ok []"]), "linearizable");
+        let unknown = judge(&["1 add 5", "1 unknown", "2 read", "2 ok [5]", "3 read", "3 ok []"]);
+        assert_eq!(unknown, format!("{lost} [3, 5]"));
+        let still_open = judge(&["1 add 5", "2 read", "2 ok [5]", "3 read", "3 ok []", "1 ok"]);
+        assert_eq!(still_open, format!("{lost} [2, 4]"));
+    }
+
+    #[test]
+    fn an_element_must_not_appear_more_often_than_it_was_added() {
+        let expected = "no element more often than it was added, and not 2 copies of 5 [3]";
+        assert_eq!(judge(&["1 add 5", "1 ok", "2 read", "2 ok [5,5]"]), expected);
+        for answer in ["3 ok [5]", "3 ok [5,5]"] {
+            assert_eq!(judge(&["1 add 5", "1 unknown", "2 add 5", "2 ok", "3 read", answer]), "linearizable");
+        }
     }
 
     #[test]
