@@ -117,10 +117,11 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
             // report.
             let _ = record.flush();
             let history = std::mem::take(&mut record.history);
-            (record.hash(), history, record.checkers.finish(), std::mem::take(&mut record.guest_calls))
+            let guest_calls = std::mem::take(&mut record.guest_calls);
+            (record.hash(), history, record.checkers.finish(), guest_calls, record.host_files.paths())
         })
     });
-    let ((hash, events), history, checkers, guest_calls) = results.unwrap_or_default();
+    let ((hash, events), history, checkers, guest_calls, host_files) = results.unwrap_or_default();
     if let Some(hang) = abort.as_mut().filter(|abort| abort.kind == AbortKind::Hang && is_in_guest)
         && let Some(text) = guest_calls.excuse(&hang.text)
     {
@@ -141,6 +142,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
         checkers: [checks, checkers].concat(),
         abort,
         guest_calls,
+        host_files,
     }
 }
 

@@ -11,6 +11,7 @@
 //! they need a simulator.
 mod command;
 mod control;
+mod host_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod linux;
 mod machine;
@@ -25,6 +26,7 @@ pub use self::unsupported::{Disk, check_host, run};
 pub use self::{
     command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
     control::{Control, ProcessInfo},
+    host_files::HostFiles,
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
     storage::{Admission, DataLoss, DiskOp, DiskOpKind, Loss, Storage},
 };

@@ -3,7 +3,7 @@ use std::{env, io, rc::Rc};
 
 use detcd_disk::Rng;
 
-use crate::{Command, Control, Error, Exit, Installation, Loss, Machine};
+use crate::{Command, Control, Error, Exit, HostFiles, Installation, Loss, Machine};
 
 #[derive(Clone)]
 pub struct Disk;
@@ -11,7 +11,7 @@ pub struct Disk;
 impl Disk {
     /// # Errors
     /// Never fails, because [`run`] reports that guests cannot run.
-    pub fn new(_: &Installation) -> io::Result<Disk> {
+    pub fn new(_: &Installation, _: HostFiles) -> io::Result<Disk> {
         Ok(Disk)
     }
 

@@ -229,7 +229,8 @@ impl Programs {
                 seed: seed.child("disk", 0).0,
                 fsync_saves_name: settings.fsync_saves_name,
             };
-            Disk::new(&installation).map_err(|error| format!("its files cannot be copied: {error}"))
+            let host_files = log.recorder().with(|record| record.host_files.clone());
+            Disk::new(&installation, host_files).map_err(|error| format!("its files cannot be copied: {error}"))
         });
         let host = (name.clone(), version_4(address));
         // A cluster member that runs as a guest is already in `hosts`.

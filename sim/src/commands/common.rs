@@ -163,7 +163,7 @@ pub fn remove_surveys() {
 /// Fails if the run ended without a report.
 pub fn run_one(scenario: &Path, seed: u64, bug: Option<BugChoice>, runs: &Path) -> Result<Summary, String> {
     let mut child = child("run", scenario, seed, bug)?;
-    child.arg("--runs").arg(runs);
+    child.arg("--host-files").arg("--runs").arg(runs);
     run_child(scenario, seed, child)
 }
 

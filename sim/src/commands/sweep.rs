@@ -24,7 +24,7 @@ use super::{
     fresh_seeds,
     interruption::{await_signal, interruptible, is_interrupted},
 };
-use crate::sweeps::{Row, Totals, publish, rows, terminal};
+use crate::sweeps::{Inputs, Row, Totals, publish, rows, terminal};
 
 /// One run in this many is executed twice, to check that it is deterministic.
 const REPEATED: u64 = 20;
@@ -68,8 +68,9 @@ pub struct Args {
     shrink: bool,
     /// Write the results to DIR: a row for each run, the saved runs, summary.md and junit.xml
     ///
-    /// If you start the sweep again on the same commit, it skips the runs whose results are already there. With
-    /// uncommitted changes it skips none. `cargo sim merge DIR` combines the results of several shards.
+    /// If you start the sweep again on the same commit, it skips the runs whose results are already there, unless the
+    /// simulator or a file that a run has used has changed. With uncommitted changes it skips none.
+    /// `cargo sim merge DIR` combines the results of several shards.
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
     /// Inject a bug into the members, to see which seeds find it. `cargo sim list-bugs` lists the bugs. The default is
@@ -237,10 +238,11 @@ struct Sweep<'a> {
 
 impl Sweep<'_> {
     /// Adds a run. Returns false if no more runs are to begin.
-    fn add(&mut self, summary: Summary) -> bool {
+    fn add(&mut self, mut summary: Summary) -> bool {
+        let host_files = std::mem::take(&mut summary.host_files);
         // After a write error the file may end with a partial row, so nothing more is appended to it.
         if let Some(results) = self.results.as_mut().filter(|_| self.write_error.is_none()) {
-            self.write_error = results.write(&summary).err();
+            self.write_error = results.write(&summary, host_files).err();
         }
         if self.args.json {
             println!("{}", serde_json::to_string(&summary).expect("a result can be written as JSON"));
@@ -334,7 +336,8 @@ fn shrink(args: &Args, totals: &Totals, saved_runs: &Path) -> Result<(), String>
 struct Results {
     file: File,
     commit: String,
-    /// The results for this commit that the file already had when the sweep began.
+    inputs: Inputs,
+    /// The results that the file already had when the sweep began, if their commit and their inputs are the same.
     earlier: Vec<Summary>,
 }
 
@@ -344,14 +347,20 @@ impl Results {
         let failed = |error: io::Error| format!("--results: {}: {error}", path.display());
         fs::create_dir_all(dir).map_err(failed)?;
         let (file, rows) = (rows::append(&path).map_err(failed)?, rows::read(&path).map_err(failed)?);
-        let is_same = |row: &Row| row.commit == commit && row.summary.is_complete();
-        let earlier: Vec<_> = rows.into_iter().filter(is_same).map(|row| row.summary).collect();
-        let earlier = if rows::is_exact(commit) { earlier } else { Vec::new() };
-        Ok(Results { file, commit: commit.to_owned(), earlier })
+        let mut inputs = Inputs::open(dir).map_err(|error| format!("--results: {}: {error}", dir.display()))?;
+        let is_same = |row: &Row| {
+            row.commit == commit
+                && rows::is_exact(commit)
+                && row.summary.is_complete()
+                && inputs.are_unchanged(&row.inputs)
+        };
+        let earlier = rows.into_iter().filter(is_same).map(|row| row.summary).collect();
+        Ok(Results { file, commit: commit.to_owned(), inputs, earlier })
     }
 
-    fn write(&mut self, summary: &Summary) -> io::Result<()> {
-        let row = Row { commit: self.commit.clone(), summary: summary.clone() };
+    fn write(&mut self, summary: &Summary, host_files: Vec<String>) -> io::Result<()> {
+        let inputs = self.inputs.save(&summary.scenario, host_files)?;
+        let row = Row { commit: self.commit.clone(), inputs, summary: summary.clone() };
         let line = serde_json::to_string(&row).expect("a result can be written as JSON");
         self.file.write_all(format!("{line}\n").as_bytes())
     }

@@ -125,7 +125,8 @@ pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
     }
     let mut report = Report::new("detcd-sim");
     report.add_test_suite(suite);
-    report.to_string()
+    // XML does not allow these two characters, and the library removes only the control characters.
+    Ok(report.to_string()?.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
 }
 
 /// Returns the GitHub Actions workflow commands that annotate the scenario files with their failures.
@@ -185,5 +186,17 @@ mod tests {
         let xml = junit(&totals()).unwrap();
         assert!(xml.contains(r#"tests="2" failures="1""#), "{xml}");
         assert!(xml.contains("cargo sim run a.toml --seed 1"), "{xml}");
+    }
+
+    #[test]
+    fn junit_has_only_characters_that_xml_allows() {
+        let text = String::from_iter(('\0'..='\u{a0}').chain('\u{fffd}'..='\u{10000}').filter(|it| *it != '\n'));
+        let failures = vec![Failed { failure: Failure::new("checks", &text), at_ms: None }];
+        let result = RunResult::Violated;
+        let mut totals = Totals::default();
+        totals.add(Summary { scenario: text.clone(), why: vec![text], failures, result, ..Summary::default() });
+        let xml = junit(&totals).unwrap();
+        let is_allowed = |it| matches!(it, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
+        assert!(xml.contains('\u{10000}') && xml.chars().all(is_allowed), "{xml:?}");
     }
 }

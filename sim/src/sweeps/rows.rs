@@ -25,6 +25,9 @@ const CHANGED: &str = "+";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Row {
     pub commit: String,
+    /// The digest of the run's [`Inputs`](super::Inputs). Rows of earlier versions have none.
+    #[serde(default)]
+    pub inputs: String,
     #[serde(flatten)]
     pub summary: Summary,
 }
@@ -97,7 +100,7 @@ pub fn commit(scenarios: &[PathBuf]) -> String {
     commit.unwrap_or_else(|| NO_COMMIT.into()) + if changed { CHANGED } else { "" }
 }
 
-/// Returns whether the commit identifies exactly what was run.
+/// Returns whether the commit identifies all files that git tracks.
 pub fn is_exact(commit: &str) -> bool {
     !commit.ends_with(CHANGED) && commit != NO_COMMIT
 }

@@ -154,6 +154,23 @@ fn the_assertions_of_antithesis_are_checks() {
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_false_assertion_is_a_violation_whatever_its_details_are() {
+    let scenario = Scenario::new(&super::shell("a", "cat {folder}/line >>$ANTITHESIS_SDK_LOCAL_OUTPUT; sleep 99"));
+    let fields = r#""message":"no NaN","assert_type":"always","hit":true,"condition":false,"must_hit":true"#;
+    for (details, shown) in [
+        (r#"["\udc80",NaN,-Infinity]"#.to_owned(), " ([\"\u{fffd}\",\"NaN\",\"-Infinity\"])"),
+        (format!("{:?}", "x".repeat(2 << 20)), " (\"xxx"),
+        ("[".repeat(200) + &"]".repeat(200), ""),
+    ] {
+        scenario.write("line", &format!("{{\"antithesis_assert\":{{\"details\":{details},{fields}}}}}\n"));
+        let report = scenario.sim(&["run", "in/scenario.toml", "--no-save"]);
+        report.expect(1, &[&format!("a violates its assertion: no NaN{shown}")]);
+        assert!(report.text.len() < 20_000, "{} bytes", report.text.len());
+    }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_harmless_refusal_excuses_no_failure() {
     let run = |more| Scenario::of_steps(&["unknown-call", "exit 3"], more).run();
     run("").expect(2, &["harmless_refusals"]);

@@ -1,5 +1,8 @@
 //! Each guest has a machine of its own, with its own user and files.
-use std::fs;
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
+};
 
 use super::{CHECK, Scenario, fault, shell};
 
@@ -65,4 +68,74 @@ fn a_guest_changes_only_its_own_view_of_the_files_of_the_host() {
     let data = scenario.dir.path().join("in/data");
     assert_eq!(names.map(|name| fs::read_to_string(data.join(name)).unwrap()), ["old "; 3]);
     assert_eq!(fs::read_dir(data).unwrap().count(), 3);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn copies_keep_the_permissions_of_files_and_directories() {
+    let program = shell("a", "stat -c %a data data/base data/base/file");
+    let scenario = Scenario::new(&(program + "on_exit = 'done'\nfiles = ['data']"));
+    scenario.write("data/base/file", "");
+    for (path, mode) in [("in/data", 0o700), ("in/data/base", 0o750), ("in/data/base/file", 0o600)] {
+        fs::set_permissions(scenario.dir.path().join(path), Permissions::from_mode(mode)).unwrap();
+    }
+    assert_eq!(scenario.run().expect(0, &[]).lines("a"), ["700", "750", "600"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn each_file_system_has_its_own_device_and_type() {
+    let script = r#"all='. /tmp /proc /dev/shm /run/lock'
+        echo $(stat -f -c %T $all); stat -c %d $all | sort -u | wc -l; grep /dev/shm /proc/self/mountinfo
+        echo text >/dev/shm/a; ln /dev/shm/a /dev/shm/b; ln /dev/shm/a c 2>&1 | sed 's/.*: //'
+        mv /dev/shm/a moved; cat moved; stat -c %h moved"#;
+    let scenario = Scenario::new(&(shell("a", script) + "on_exit = 'done'"));
+    let expected = [
+        "ext2/ext3 ext2/ext3 proc tmpfs tmpfs",
+        "4",
+        "5 1 0:5 / /dev/shm rw - tmpfs tmpfs rw",
+        "Invalid cross-device link",
+        "text",
+        "1",
+    ];
+    assert_eq!(scenario.run().expect(0, &[]).lines("a"), expected);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_real_reason_is_given_why_a_script_does_not_start() {
+    let scenario = Scenario::new("[[programs]]\nname = 'a'\ncommand = ['./start']\non_exit = 'done'");
+    for (text, reason) in [
+        ("#!/bin/sh\r\necho\r\n", "its lines end with CRLF"),
+        ("\u{feff}#!/bin/sh\necho\n", "it begins with a byte order mark"),
+        ("#!/opt/none/bash -e\necho\n", "the interpreter /opt/none/bash in its first line is missing"),
+        ("echo\n", "give it a first line such as #!/bin/sh"),
+    ] {
+        scenario.write("start", text);
+        fs::set_permissions(scenario.dir.path().join("in/start"), Permissions::from_mode(0o755)).unwrap();
+        scenario.run().expect(2, &["a does not start", reason]);
+    }
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_sweep_reuses_no_run_whose_files_have_changed() {
+    let program = shell("a", ". {folder}/read; for file in copied/*; do . $file; done");
+    let scenario = Scenario::new(&(program + "on_exit = 'done'\nfiles = ['copied']"));
+    let is_reused = |code| {
+        let mut sweep = scenario.command(&["sweep", "in/scenario.toml", "--seeds", "1..2", "--results", "results"]);
+        let output = sweep.env("DETCD_COMMIT", "1234567").output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("2 runs are results of an earlier sweep")
+    };
+    scenario.write("read", "true");
+    scenario.write("copied/first", "true");
+    assert_eq!([is_reused(0), is_reused(0)], [false, true]);
+    for file in ["read", "copied/first", "copied/new"] {
+        scenario.write(file, "exit 3");
+        assert!(!is_reused(1), "{file}");
+        scenario.write(file, "true");
+        is_reused(0);
+    }
+    assert!(is_reused(0));
 }

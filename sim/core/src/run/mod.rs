@@ -5,7 +5,7 @@ pub mod earlier_release;
 mod ops;
 pub mod options;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use detcd_history::Stamped;
 use detcd_oracle::checkers::Verdict;
@@ -31,6 +31,8 @@ pub struct Run {
     /// The reason why the run was aborted. A violation that a checker reports does not count as an abort.
     pub abort: Option<Abort>,
     pub guest_calls: GuestCalls,
+    /// See [`HostFiles`](detcd_guest::HostFiles).
+    pub host_files: Vec<PathBuf>,
 }
 
 impl Run {

@@ -113,6 +113,10 @@ pub struct Summary {
     /// The name of the folder in which the run was saved.
     #[serde(default)]
     pub saved: Option<String>,
+    /// The files of this computer that the programs have used. Only a sweep asks a run for them, and it stores them
+    /// apart from the summary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_files: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +169,7 @@ impl Summary {
             simulated_ms: run.simulated.as_millis() as u64,
             wall_ms: wall.as_millis() as u64,
             saved: None,
+            host_files: Vec::new(),
         }
     }
 

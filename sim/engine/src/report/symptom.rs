@@ -164,6 +164,7 @@ mod tests {
             coverage: Coverage::default(),
             abort: Some(Abort { kind: AbortKind::Exit, text: "the process of n2 ended by itself: no log".into() }),
             guest_calls: Default::default(),
+            host_files: Vec::new(),
         };
         let symptoms = symptoms(&run);
         let names: Vec<_> = symptoms.iter().map(Symptom::name).collect();

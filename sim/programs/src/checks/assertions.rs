@@ -1,14 +1,18 @@
 //! Reads the assertions that a program makes with an SDK of Antithesis. The SDK writes a line of JSON for each
 //! assertion when the program starts, and again when the assertion is first true and when it is first false.
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use detcd_history::{ProgramEvent, Text};
 use detcd_oracle::checkers::Verdict;
 use parking_lot::Mutex;
+use regex_lite::{Captures, Regex};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::log::Log;
+use crate::{calls::shorten, log::Log};
+
+/// The most characters of an assertion's details that a report shows.
+const DETAILS_CHARS_MAX: usize = 2_000;
 
 pub struct Assertions {
     log: Log,
@@ -39,8 +43,6 @@ struct Assertion {
     must_hit: bool,
     #[serde(default)]
     condition: bool,
-    #[serde(default)]
-    details: Value,
 }
 
 impl Assertions {
@@ -49,24 +51,31 @@ impl Assertions {
     }
 
     pub fn read(&self, machine: &str, line: &str, is_finished: bool) {
+        let line = &*strict_json(line);
         match serde_json::from_str(line) {
-            Ok(Line { antithesis_assert: Some(assertion) }) => self.observe(machine, assertion),
+            Ok(Line { antithesis_assert: Some(assertion) }) => self.observe(machine, assertion, line),
             Err(error) if is_finished && !line.trim().is_empty() => self.log.give_up(format!(
-                "{machine} writes {line:?} to {}; expected a line of JSON from an SDK of Antithesis: {error}",
+                "{machine} writes {:?} to {}; expected a line of JSON from an SDK of Antithesis: {error}",
+                &*shorten(line),
                 detcd_guest::ASSERTIONS
             )),
             _ => {}
         }
     }
 
-    fn observe(&self, machine: &str, Assertion { message, assert_type, hit, must_hit, condition, details }: Assertion) {
+    fn observe(
+        &self,
+        machine: &str,
+        Assertion { message, assert_type, hit, must_hit, condition }: Assertion,
+        line: &str,
+    ) {
         let is_violated = match assert_type.as_str() {
             "always" => hit && !condition,
             "reachability" => hit && !must_hit,
             _ => false,
         };
         if is_violated {
-            let details = if details.is_null() { String::new() } else { format!(" ({details})") };
+            let details = details(line).map_or(String::new(), |details| format!(" ({details})"));
             return self.log.fail(machine, format!("{machine} violates its assertion: {message}{details}"));
         }
         let mut state = self.state.lock();
@@ -83,4 +92,29 @@ impl Assertions {
         let checked = self.state.lock().hits;
         (checked > 0).then_some(("assertions", Verdict::Holds { checked, undecided: 0 }))
     }
+}
+
+/// Replaces what Python writes but JSON does not allow: `NaN`, `Infinity`, and halves of UTF-16's surrogate pairs.
+fn strict_json(line: &str) -> Cow<'_, str> {
+    if serde_json::from_str::<Value>(line).is_ok() {
+        return line.into();
+    }
+    let regex = |text| Regex::new(text).expect("it is a valid expression");
+    let surrogate = regex(r"\\u[dD][89a-fA-F][0-9a-fA-F]{2}");
+    regex(r#""(?:[^"\\]|\\.)*"|NaN|-?Infinity"#).replace_all(line, |found: &Captures<'_>| match &found[0] {
+        number if !number.starts_with('"') => format!("\"{number}\""),
+        text if serde_json::from_str::<Value>(text).is_ok() => text.to_owned(),
+        text => surrogate.replace_all(text, r"\ufffd").into_owned(),
+    })
+}
+
+/// Returns the start of an assertion's details. They are read separately, because an assertion also counts if its
+/// details cannot be read, for example because they are nested too deeply.
+fn details(line: &str) -> Option<String> {
+    let line = serde_json::from_str::<Value>(line).ok()?;
+    let text = line.pointer("/antithesis_assert/details").filter(|details| !details.is_null())?.to_string();
+    Some(match text.char_indices().nth(DETAILS_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    })
 }

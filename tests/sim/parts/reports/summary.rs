@@ -37,6 +37,7 @@ fn a_run_in_which_no_fault_takes_effect_is_undecided() {
         coverage: Coverage::default(),
         abort: None,
         guest_calls: Default::default(),
+        host_files: Vec::new(),
     };
     let verdict = |faults| {
         let summary = Summary::new("test", &plan, &run(faults), Duration::ZERO);

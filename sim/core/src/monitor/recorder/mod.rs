@@ -14,7 +14,7 @@ mod triggers;
 use std::{fmt::Debug, fs::File, hash::Hash, io, sync::Arc, time::Duration};
 
 use detcd_core::event::NodeEvent;
-use detcd_guest::SystemCall;
+use detcd_guest::{HostFiles, SystemCall};
 use detcd_history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped, Text};
 use detcd_oracle::{
     checkers::Checkers,
@@ -67,6 +67,7 @@ pub struct Record {
     pub checkers: Checkers,
     /// The system calls of guests, which are too many for the history. They show where a second run begins to differ.
     pub guest_calls: GuestCalls,
+    pub host_files: HostFiles,
 }
 
 impl Recorder {
@@ -93,6 +94,7 @@ impl Recorder {
             history: history.unwrap_or_default(),
             checkers,
             guest_calls: GuestCalls::default(),
+            host_files: HostFiles::default(),
         })))
     }
 

@@ -218,7 +218,11 @@ impl ProgramOptions {
         let name = &self.command[0].replace("{folder}", &absolute(folder));
         let found = if name.contains('/') {
             let path = folder.join(name);
-            let why = if path.exists() { "is not an executable file" } else { "does not exist; build it first" };
+            let why = match path.metadata() {
+                Ok(it) if it.is_file() => "is not an executable file; if it is a script, run chmod +x on it",
+                Ok(_) => "is not an executable file",
+                Err(_) => "does not exist; build it first",
+            };
             is_program(&path).then(|| path.clone()).ok_or_else(|| format!("{} {why}", tidy(&path).display()))?
         } else {
             find_in_path(name)

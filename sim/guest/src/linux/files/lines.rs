@@ -13,6 +13,8 @@ use crate::{
 /// A line that has reached this length is printed, although it has no newline yet. The limit leaves room for a
 /// line of a history that lists all elements of a set.
 const LINE_BYTES_MAX: usize = 1 << 20;
+/// The limit for the line of an assertion, whose details can be a dump of a program's state.
+const ASSERTION_BYTES_MAX: usize = 64 << 20;
 
 /// Collects a guest's output and prints it line by line. The guest sees a pipe that is never full.
 pub struct Lines {
@@ -45,10 +47,11 @@ impl Lines {
 
 impl Object for Lines {
     fn write(&self, bytes: &[u8]) -> Answer<usize> {
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| line.chunks(LINE_BYTES_MAX)) {
+        let bytes_max = if self.output == Output::Assertions { ASSERTION_BYTES_MAX } else { LINE_BYTES_MAX };
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| line.chunks(bytes_max)) {
             let finished = piece.strip_suffix(b"\n");
             let len = self.control.extend_line(self.output, finished.unwrap_or(piece));
-            if finished.is_some() || len >= LINE_BYTES_MAX {
+            if finished.is_some() || len >= bytes_max {
                 self.print();
             }
         }

@@ -150,6 +150,9 @@ impl Disk {
     /// Makes a file of the host an entry of this directory.
     pub(super) fn import(&self, parent: &Arc<Inode>, path: &Path) -> io::Result<Arc<Inode>> {
         let metadata = fs::symlink_metadata(path)?;
+        if metadata.is_file() || metadata.is_symlink() {
+            self.host_files.add(path);
+        }
         let kind = match metadata.mode() & libc::S_IFMT {
             libc::S_IFREG => Kind::Regular(Contents::of_host(self, path.to_owned())),
             libc::S_IFDIR => {

@@ -13,9 +13,10 @@ use super::{
     Disk,
     contents::Contents,
     inode::{Device, Directory, Inode, Kind, Source, Status},
+    mounts::Mount,
 };
 use crate::{
-    ASSERTIONS, HOME, Installation, Machine, Output, User,
+    ASSERTIONS, HOME, HostFiles, Installation, Machine, Output, User,
     linux::{abi::Answer, clock::TimeFormat},
 };
 
@@ -24,8 +25,6 @@ const GUEST_ID: u32 = 1000;
 const NOBODY_ID: u32 = 65_534;
 /// The directories that begin empty, and that all users may write.
 const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
-/// The directories whose files are in memory and not on the disk, as with `tmpfs(5)`.
-const IN_MEMORY: [&str; 2] = ["/dev/shm", "/run"];
 const DEVICES: [(&str, Device); 8] = [
     ("/dev/null", Device::Null),
     ("/dev/zero", Device::Zero),
@@ -44,7 +43,7 @@ const LINKS: [(&str, &str); 4] = [
 ];
 
 pub(super) fn is_in_memory(path: &Path) -> bool {
-    IN_MEMORY.iter().any(|root| path.starts_with(root))
+    Mount::of(path.as_os_str().as_bytes()).is_in_memory()
 }
 
 fn directory(source: Source) -> Kind {
@@ -52,9 +51,11 @@ fn directory(source: Source) -> Kind {
 }
 
 impl Disk {
+    /// Creates a disk that adds each file that it takes from the host to `host_files`.
+    ///
     /// # Errors
     /// Fails if one of the installation's files cannot be read.
-    pub fn new(installation: &Installation) -> io::Result<Disk> {
+    pub fn new(installation: &Installation, host_files: HostFiles) -> io::Result<Disk> {
         const ROOT_INODE: u64 = 2;
         let owner = if installation.user == User::Root { 0 } else { GUEST_ID };
         let installed = TimeFormat::Timespec.encode(installation.wall.as_nanos() as u64);
@@ -65,6 +66,7 @@ impl Disk {
             installed,
             seed: installation.seed,
             exposed: Arc::default(),
+            host_files,
             inodes: Arc::new((ROOT_INODE + 1).into()),
             used_bytes: Arc::default(),
             texts_in_memory: installation.texts.clone().into_iter().filter(|(path, _)| is_in_memory(path)).collect(),
@@ -87,6 +89,7 @@ impl Disk {
             disk.install(path.as_ref(), Kind::Link { target: target.into(), file: None }, libc::S_IFLNK | 0o777);
         }
         for file in &installation.files {
+            disk.host_files.add(file);
             let copied = fs::canonicalize(file).and_then(|real| {
                 let name = file.file_name().or(real.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
                 disk.copy(&real, &Path::new(HOME).join(name))
@@ -165,13 +168,16 @@ impl Disk {
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         let metadata = fs::metadata(from)?;
+        let real = fs::canonicalize(from)?;
+        self.host_files.add(from);
+        self.host_files.add(&real);
         if metadata.is_file() {
-            let contents = Contents::of_host(self, fs::canonicalize(from)?);
+            let contents = Contents::of_host(self, real);
             contents.real()?;
             self.install(to, Kind::Regular(contents), metadata.mode());
             return Ok(());
         }
-        self.install(to, directory(Source::None), libc::S_IFDIR | 0o755);
+        self.install(to, directory(Source::None), metadata.mode());
         let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
         names.sort();
         names.iter().try_for_each(|name| self.copy(&from.join(name), &to.join(name)))

@@ -5,12 +5,14 @@
 //! from then on a memory file without a name. So a guest never changes the host, and a run leaves nothing behind.
 //!
 //! `inode` is a file of any type, and `contents` has the bytes of a regular one. `directory` finds, adds and removes
-//! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's. `shadow`
-//! knows which bytes of a file are durable, `names` which names are, and `power` undoes the others.
+//! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's, and
+//! `mounts` lists its file systems. `shadow` knows which bytes of a file are durable, `names` which names are, and
+//! `power` undoes the others.
 mod contents;
 mod directory;
 mod inode;
 mod layout;
+mod mounts;
 mod names;
 mod power;
 mod resolve;
@@ -33,9 +35,11 @@ pub use self::{
     contents::{Contents, DISK_BYTES, memory_file},
     directory::Entry,
     inode::{Credentials, Device, EXECUTE, Ids, Inode, Kind, READ, Status, Time, WRITE},
+    mounts::Mount,
     resolve::{Follow, Generated, Generator, Resolver},
 };
 use super::clock::TimeFormat;
+use crate::HostFiles;
 
 /// The files of one machine. Clones refer to the same files.
 #[derive(Clone)]
@@ -49,6 +53,7 @@ pub struct Disk {
     /// The host's temporary files that have already been exposed to the guest. Each is exposed only once, so that it
     /// does not reappear after the guest removes it.
     exposed: Arc<Mutex<BTreeSet<PathBuf>>>,
+    host_files: HostFiles,
     inodes: Arc<AtomicU64>,
     used_bytes: Arc<AtomicU64>,
     /// The installed texts that lie in memory. They are written again after a power loss.

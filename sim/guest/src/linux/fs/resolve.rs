@@ -123,6 +123,9 @@ impl Resolver<'_> {
             };
             names.into_iter().map(String::into_bytes).collect()
         } else {
+            if let Source::Host(path) = &directory.directory()?.source {
+                self.disk.host_files.add(path);
+            }
             let mut names = Disk::candidates(directory)?;
             names.sort_unstable_by_key(|name| xxh3_64_with_seed(name, self.disk.seed));
             names.dedup();

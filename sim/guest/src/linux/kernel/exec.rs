@@ -1,7 +1,12 @@
 //! Loads a program into a process. See `execve(2)`.
 //!
 //! All that survives `execve` is held by the simulator. So the real process is simply replaced by a new one.
-use std::mem;
+use std::{
+    fs::File,
+    io::{self, Read},
+    mem,
+    path::Path,
+};
 
 use super::{
     Kernel,
@@ -20,6 +25,7 @@ const EXEC_NS: u64 = 500_000;
 const SCRIPTS_MAX: usize = 5;
 /// The part of a file in which its interpreter is named (`BINPRM_BUF_SIZE` in Linux).
 const HEAD_BYTES: usize = 256;
+const ELF_MAGIC: &[u8] = b"\x7fELF";
 const THREAD_NAME_BYTES_MAX: usize = 15;
 
 pub struct Invocation {
@@ -64,7 +70,7 @@ impl Kernel {
             settings.user.may(EXECUTE, &inode)?;
             let contents = inode.contents().ok_or(Errno(libc::EACCES))?;
             let head = contents.read(0, HEAD_BYTES)?;
-            if head.starts_with(b"\x7fELF") {
+            if head.starts_with(ELF_MAGIC) {
                 self.name_mapping(contents, &entry.path());
                 let program = Program {
                     file: &*contents.executable(&entry.path())?,
@@ -97,4 +103,33 @@ fn interpreter_of(head: &[u8]) -> Answer<Vec<Vec<u8>>> {
     ensure(!line.is_empty(), libc::ENOEXEC)?;
     let (interpreter, rest) = line.split_at(line.iter().position(|byte| b" \t".contains(byte)).unwrap_or(line.len()));
     Ok([interpreter, rest.trim_ascii()].into_iter().filter(|word| !word.is_empty()).map(Vec::from).collect())
+}
+
+/// Explains why loading a program of the host has failed with this `errno`. The text of the error alone would mislead,
+/// because it is often about the interpreter or the loader.
+pub(super) fn explain_failure(program: &Path, errno: i32) -> String {
+    let mut head = Vec::new();
+    // If the file cannot be read, the error's own text is the best explanation.
+    let is_read = File::open(program).and_then(|file| file.take(HEAD_BYTES as u64).read_to_end(&mut head)).is_ok();
+    let interpreter = interpreter_of(&head).map(|words| String::from_utf8_lossy(&words[0]).into_owned());
+    let is_elf = head.starts_with(ELF_MAGIC);
+    let why = match (errno, interpreter) {
+        (libc::ENOENT, Ok(name)) if name.ends_with('\r') => {
+            "its lines end with CRLF, as on Windows; convert them to LF, and turn off git's core.autocrlf".into()
+        }
+        (libc::ENOENT, Ok(name)) => format!("the interpreter {name} in its first line is missing; install it"),
+        (libc::ENOENT, _) if is_elf => {
+            "its dynamic loader is missing; build it on this system, or link it statically".into()
+        }
+        (libc::EACCES, Ok(name)) => format!("the interpreter {name} in its first line is not an executable file"),
+        (libc::ENOEXEC, _) if is_elf => "it is damaged, or is for another processor; build it for x86-64".into(),
+        (libc::ENOEXEC, _) if head.starts_with("\u{feff}".as_bytes()) => {
+            "it begins with a byte order mark; save it as UTF-8 without one".into()
+        }
+        (libc::ENOEXEC, Err(_)) if is_read => {
+            "it is not a program for Linux; if it is a script, give it a first line such as #!/bin/sh".into()
+        }
+        _ => io::Error::from_raw_os_error(errno).to_string(),
+    };
+    format!("{}: {why}", program.display())
 }

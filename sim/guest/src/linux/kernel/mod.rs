@@ -20,7 +20,6 @@ mod timers;
 
 use std::{
     collections::BTreeMap,
-    io,
     os::unix::ffi::OsStrExt,
     rc::{Rc, Weak},
     sync::Arc,
@@ -166,7 +165,7 @@ impl Kernel {
             }
             Err(Errno(number) | Refused(number)) => {
                 check_host()?;
-                Err(Error::Start(format!("{}: {}", command.program.display(), io::Error::from_raw_os_error(number))))
+                Err(Error::Start(exec::explain_failure(&command.program, number)))
             }
             Err(Halt::Wait) => unreachable!("a start never waits"),
         }

@@ -7,7 +7,7 @@ use crate::{
     linux::{
         abi::{Address, Answer, Errno, Fd, Flags, Mode, Refused, bits_if, ensure, pack, padded},
         files::Stored,
-        fs::{Contents, EXECUTE, Entry, Follow, Inode, Kind},
+        fs::{Contents, EXECUTE, Entry, Follow, Inode, Kind, Mount},
         kernel::Kernel,
     },
 };
@@ -51,10 +51,10 @@ pub fn symlink(kernel: &mut Kernel, target: Address, path: Address) -> Answer<()
 pub fn linkat(kernel: &mut Kernel, old_at: Fd, old: Address, new_at: Fd, new: Address, flags: Flags) -> Answer<()> {
     flags.only(libc::AT_EMPTY_PATH | libc::AT_SYMLINK_FOLLOW)?;
     let flags = Flags(flags.0 | bits_if(!flags.has(libc::AT_SYMLINK_FOLLOW), libc::AT_SYMLINK_NOFOLLOW));
-    let (inode, _) = kernel.inode_at(old_at, old, flags)?;
+    let (inode, path) = kernel.inode_at(old_at, old, flags)?;
     let entry = kernel.entry_at(new_at, new, Follow::Never)?;
     ensure(entry.inode.is_none(), libc::EEXIST)?;
-    ensure(!matches!(inode.kind, Kind::Generated), libc::EXDEV)?;
+    ensure(Mount::of(&path) == Mount::of(&entry.directory.path()), libc::EXDEV)?;
     ensure(!inode.is_directory(), libc::EPERM)?;
     kernel.link(&entry, &inode)
 }
@@ -68,6 +68,7 @@ pub fn renameat2(kernel: &mut Kernel, old_at: Fd, old: Address, new_at: Fd, new:
     let exchanges = flags.has(libc::RENAME_EXCHANGE as i32);
     let old = kernel.entry_at(old_at, old, Follow::Never)?;
     let new = kernel.entry_at(new_at, new, Follow::Never)?;
+    ensure(Mount::of(&old.directory.path()) == Mount::of(&new.directory.path()), libc::EXDEV)?;
     ensure(!old.is_dots() && !new.is_dots(), libc::EBUSY)?;
     let moved = old.existing()?;
     ensure(new.inode.is_none() || !flags.has(libc::RENAME_NOREPLACE as i32), libc::EEXIST)?;

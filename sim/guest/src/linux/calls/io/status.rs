@@ -5,13 +5,11 @@ use std::{mem, sync::Arc};
 use crate::linux::{
     abi::{Address, Answer, Fd, Flags, Mode, bits_if, ensure, pack, padded},
     clock::{SECOND_NS, TimeFormat},
-    fs::{DISK_BYTES, Device, Inode, Kind, Status, Time, WRITE},
+    fs::{DISK_BYTES, Device, Inode, Kind, Mount, Status, Time, WRITE},
     kernel::Kernel,
 };
 
 const BLOCK_BYTES: u64 = 4096;
-/// The major and the minor number of the disk.
-const DISK: [u32; 2] = [8, 1];
 const NO_FOLLOW: Flags = Flags(libc::AT_SYMLINK_NOFOLLOW);
 const DESCRIPTOR: Flags = Flags(libc::AT_EMPTY_PATH);
 const PATH_FLAGS: i32 = libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH;
@@ -36,10 +34,10 @@ fn size_of_file(kernel: &mut Kernel, inode: &Inode) -> [u64; 2] {
 }
 
 pub fn newfstatat(kernel: &mut Kernel, at: Fd, path: Address, buffer: Address, flags: Flags) -> Answer<()> {
-    let (inode, _) = kernel.inode_at(at, path, flags.only(PATH_FLAGS | libc::AT_NO_AUTOMOUNT)?)?;
+    let (inode, path) = kernel.inode_at(at, path, flags.only(PATH_FLAGS | libc::AT_NO_AUTOMOUNT)?)?;
     let Status { mode, uid, gid, accessed, modified, changed, .. } = inode.status();
     let links = inode.link_count();
-    let [disk, device] = [DISK, device_of(&inode)].map(|[major, minor]| libc::makedev(major, minor));
+    let [disk, device] = [Mount::of(&path).device, device_of(&inode)].map(|[major, minor]| libc::makedev(major, minor));
     let [size, sectors] = size_of_file(kernel, &inode);
     let times = [accessed, modified, changed];
     let status =
@@ -63,13 +61,14 @@ pub fn fstat(kernel: &mut Kernel, fd: Fd, buffer: Address) -> Answer<()> {
 pub fn statx(kernel: &mut Kernel, at: Fd, path: Address, flags: Flags, _wanted: Flags, buffer: Address) -> Answer<()> {
     const BASIC_STATS: u32 = 0x7ff;
     const STATX_BYTES: usize = 256;
-    let (inode, _) = kernel.inode_at(at, path, flags)?;
+    let (inode, path) = kernel.inode_at(at, path, flags)?;
+    let disk = Mount::of(&path).device;
     let Status { mode, uid, gid, accessed, modified, changed, .. } = inode.status();
     let links = inode.link_count();
     let [size, sectors] = size_of_file(kernel, &inode);
     let header = [BASIC_STATS, BLOCK_BYTES as u32, 0, 0, links, uid, gid, mode];
     let status =
-        pack!(header, [inode.number, size, sectors, 0], [accessed, [0; 2], changed, modified], device_of(&inode), DISK);
+        pack!(header, [inode.number, size, sectors, 0], [accessed, [0; 2], changed, modified], device_of(&inode), disk);
     kernel.put_unhashed(buffer, &padded(&status, STATX_BYTES))
 }
 
@@ -87,12 +86,7 @@ fn put_file_system(kernel: &mut Kernel, path: &[u8], buffer: Address) -> Answer<
     const INODES: u64 = 1 << 20;
     /// The bit that marks the `f_flags` field of `struct statfs` as valid.
     const ST_VALID: u64 = 0x20;
-    let magic = match path.split(|byte| *byte == b'/').collect::<Vec<_>>()[1..] {
-        [b"proc", ..] => libc::PROC_SUPER_MAGIC,
-        [b"sys", b"fs", b"cgroup", ..] => libc::CGROUP2_SUPER_MAGIC,
-        [b"sys", ..] => libc::SYSFS_MAGIC,
-        _ => libc::EXT4_SUPER_MAGIC,
-    };
+    let magic = Mount::of(path).magic;
     let [total, free] = [DISK_BYTES, kernel.disk.free_bytes()].map(|bytes| bytes / BLOCK_BYTES);
     kernel.put(
         buffer,

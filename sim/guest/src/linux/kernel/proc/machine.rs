@@ -1,6 +1,7 @@
 //! The files in `/proc` and `/sys` that describe the machine. It has two cores and 8 GiB, and is otherwise idle.
 use crate::linux::{
     clock::{SECOND_NS, TICK_NS},
+    fs::Mount,
     kernel::Kernel,
 };
 
@@ -17,12 +18,8 @@ const FIXED: &[(&str, &str)] = &[
     ),
     ("/proc/cmdline", "root=/dev/sda1"),
     ("/proc/diskstats", "   8       1 sda1 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0"),
-    ("/proc/filesystems", "nodev\tsysfs\nnodev\tproc\nnodev\tcgroup2\n\text4"),
+    ("/proc/filesystems", "nodev\tsysfs\nnodev\tproc\nnodev\tcgroup2\nnodev\ttmpfs\n\text4"),
     ("/proc/loadavg", "0.00 0.00 0.00 1/1 1"),
-    (
-        "/proc/mounts",
-        "/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\nsysfs /sys sysfs ro 0 0\ncgroup2 /sys/fs/cgroup cgroup2 ro 0 0",
-    ),
     (
         "/proc/net/dev",
         "Inter-| Receive | Transmit\n face |bytes packets errs drop fifo frame compressed multicast|bytes packets errs \
@@ -77,9 +74,10 @@ const FIXED: &[(&str, &str)] = &[
 
 type Text = fn(&Kernel) -> String;
 
-const COMPUTED: [(&str, Text); 12] = [
+const COMPUTED: [(&str, Text); 13] = [
     ("/proc/cpuinfo", |_| (0..CORES).map(core).collect()),
     ("/proc/meminfo", |_| memory()),
+    ("/proc/mounts", |_| Mount::list()),
     ("/proc/net/tcp", |kernel| kernel.network.list_sockets(libc::AF_INET, libc::SOCK_STREAM)),
     ("/proc/net/tcp6", |kernel| kernel.network.list_sockets(libc::AF_INET6, libc::SOCK_STREAM)),
     ("/proc/net/udp", |kernel| kernel.network.list_sockets(libc::AF_INET, libc::SOCK_DGRAM)),

@@ -2,7 +2,7 @@
 use crate::linux::{
     abi::{Answer, Fd, Pid, Refused},
     clock::TICK_NS,
-    fs::{Generated, Ids},
+    fs::{Generated, Ids, Mount},
     kernel::{
         Kernel,
         process::{Identity, Limit, Process, Zombie},
@@ -16,8 +16,6 @@ const VIRTUAL_KIB: u64 = 1 << 20;
 const STACK_END: u64 = 0x7fff_ffff_f000;
 const NAMES: &str = "auxv cgroup cmdline comm coredump_filter cwd environ exe fd io limits maps mountinfo mounts net \
                      oom_score_adj root smaps smaps_rollup stat statm status task";
-const MOUNTS: &str = "1 1 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 0:2 / /proc rw - proc proc rw\n\
-                      3 1 0:3 / /sys ro - sysfs sysfs ro\n4 3 0:4 / /sys/fs/cgroup ro - cgroup2 cgroup2 ro\n";
 const USAGE: &str = "Rss: 0 kB\nPss: 0 kB\nPrivate_Dirty: 0 kB\nSwap: 0 kB\n";
 const IO: &str = "rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\ncancelled_write_bytes: 0\n";
 /// The name and the unit of each resource limit.
@@ -97,7 +95,7 @@ fn of_running(kernel: &Kernel, process: &Process, path: &[&str]) -> Answer<Optio
         ["smaps_rollup"] => file(&format!("00400000-{STACK_END:x} ---p 00000000 00:00 0 [rollup]\n{USAGE}")),
         ["statm"] => file(&format!("{} {1} 0 0 0 {1} 0\n", VIRTUAL_KIB / 4, RESIDENT_KIB / 4)),
         ["limits"] => file(&limits(&settings.limits)),
-        ["mountinfo"] => file(MOUNTS),
+        ["mountinfo"] => file(&Mount::info()),
         ["io"] => file(IO),
         ["cgroup"] => file("0::/\n"),
         ["coredump_filter"] => file("00000033\n"),
