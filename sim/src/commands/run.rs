@@ -73,9 +73,6 @@ pub struct Args {
     /// How many similar runs of a repro file are executed in parallel. The default is one for each core
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
-    /// Add the files that the programs have used to the line of JSON
-    #[arg(long, hide = true)]
-    host_files: bool,
 }
 
 /// What is done with the results of a run.
@@ -96,6 +93,9 @@ pub struct Results {
     /// Print one line of JSON instead of the report
     #[arg(long)]
     json: bool,
+    /// Add the files that the programs have used to the line of JSON
+    #[arg(long, hide = true)]
+    host_files: bool,
 }
 
 pub fn main(args: &Args) -> u8 {
@@ -132,9 +132,6 @@ pub fn main(args: &Args) -> u8 {
     let run = execute(&plan, &|now| progress.show(now));
     progress.finish();
     let mut summary = Summary::new(&args.run.scenario.display().to_string(), &plan, &run, started.elapsed());
-    if args.host_files {
-        summary.host_files = run.host_files.iter().map(|path| path.display().to_string()).collect();
-    }
     // If options such as `--seed` change the run, a repro file is treated as an ordinary scenario, and need not fail in
     // the recorded way.
     let has_options =
@@ -209,6 +206,9 @@ impl Results {
                 }
             }
         };
+        if self.host_files {
+            summary.host_files = run.host_files.iter().map(|path| path.display().to_string()).collect();
+        }
         let text = match self.json {
             true => serde_json::to_string(summary).expect("a summary can be written as JSON") + "\n",
             false if self.verbose => text + &saved,
