@@ -1,7 +1,8 @@
 //! Measures how many bytes a member writes to its disk for each small put, while it holds much other data.
 //!
 //! A member writes most of these bytes in its checkpoints. So the measurement begins and ends when a checkpoint is
-//! done. detcd needs about 1,500 puts for each MB that it stores, so a large store takes several minutes.
+//! done. detcd needs about 2,000 puts for each MB that it stores, so a large store takes several minutes. The bytes are
+//! those of the whole device, so nothing else may write to it meanwhile.
 use std::{ffi::OsString, fs, pin::pin, time::Duration};
 
 use detcd_node::proto::etcdserverpb::PutRequest;
@@ -11,13 +12,13 @@ use super::benchmark::Benchmark;
 use crate::{
     Failure,
     cli::{Competitor, LargeOptions},
-    client::{CALLERS, Connection, make_calls, metrics},
+    client::{CALLERS, Connection, make_calls},
     cluster::{Cluster, End},
-    measure::process::written_bytes,
+    measure::disk::written_bytes,
     report::{Measure, Reading},
     workload::{
         Data, KeyOrder,
-        objects::{Objects, compact, kubeadm_environment},
+        objects::{Objects, compact, kubeadm_environment, revision},
     },
 };
 
@@ -87,18 +88,14 @@ async fn measure(cluster: &Cluster, place: &str) -> Result<Vec<Reading>, Failure
     }
 }
 
-/// Waits for the end of the next checkpoint. Returns the member's puts and the bytes that it has written until then.
+/// Waits for the end of the next checkpoint. Returns the revision, which counts the puts, and the bytes written so far.
 async fn after_checkpoint(cluster: &Cluster) -> Result<(f64, u64), Failure> {
     let before = newest_checkpoint(cluster);
     while newest_checkpoint(cluster) == before {
         tokio::time::sleep(POLL).await;
     }
-    let bytes = written_bytes(cluster.pids()[0])?;
-    let [puts] = metrics(&cluster.endpoints()[0], ["etcd_mvcc_put_total"]).await;
-    if puts.is_nan() {
-        return Err(Failure::Run("cannot read the member's metric etcd_mvcc_put_total".into()));
-    }
-    Ok((puts, bytes))
+    let bytes = written_bytes(&cluster.data_dir())?;
+    Ok((revision(&cluster.endpoints()[0]).await? as f64, bytes))
 }
 
 fn newest_checkpoint(cluster: &Cluster) -> Option<OsString> {

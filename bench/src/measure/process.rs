@@ -80,12 +80,6 @@ impl Memory {
     }
 }
 
-/// Returns the bytes that a process has sent to the disk, in whole pages as the kernel counts them.
-pub fn written_bytes(pid: u32) -> Result<u64, Failure> {
-    let parse = |text: &str| text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
-    Ok(read_all(&[pid], "io", parse)?[0])
-}
-
 fn read_all<T>(pids: &[u32], file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Failure> {
     let read = |pid: &u32| {
         let path = format!("/proc/{pid}/{file}");

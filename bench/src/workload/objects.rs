@@ -82,8 +82,13 @@ impl Objects {
 /// Compacts all old versions, and waits until they are removed.
 pub async fn compact(endpoint: &Endpoint) -> Result<(), Failure> {
     let failed = |status: tonic::Status| Failure::Run(format!("cannot compact: {}", status.message()));
-    let mut connection = Connection::open(endpoint).await?;
-    let status = connection.maintenance.status(StatusRequest {}).await.map_err(failed)?.into_inner();
-    let revision = status.header.unwrap_or_default().revision;
-    connection.kv.compact(CompactionRequest { revision, physical: true }).await.map(drop).map_err(failed)
+    let request = CompactionRequest { revision: revision(endpoint).await?, physical: true };
+    Connection::open(endpoint).await?.kv.compact(request).await.map(drop).map_err(failed)
+}
+
+/// Returns the current revision of the store.
+pub async fn revision(endpoint: &Endpoint) -> Result<i64, Failure> {
+    let failed = |status: tonic::Status| Failure::Run(format!("cannot read the status: {}", status.message()));
+    let status = Connection::open(endpoint).await?.maintenance.status(StatusRequest {}).await.map_err(failed)?;
+    Ok(status.into_inner().header.unwrap_or_default().revision)
 }
