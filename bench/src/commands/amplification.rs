@@ -27,7 +27,7 @@ const KEYS: u64 = 5_000;
 const PUTS_PER_COMPACTION: u64 = 100_000;
 /// The fewest checkpoints that a measurement covers. It also covers at least one compaction.
 const CHECKPOINTS: u64 = 3;
-/// A measurement fails after this many puts for each MB that is stored, and for 1,000 MB more.
+/// Limits a measurement to `(data_mb + 1_000) * PUTS_PER_MB_MAX` puts, which is several times what it should need.
 const PUTS_PER_MB_MAX: u64 = 5_000;
 const POLL: Duration = Duration::from_millis(10);
 
