@@ -11,12 +11,15 @@ use std::{
 };
 
 /// Pairs of a `cfg` name and a shell script that probes for a tool or feature. The `cfg` is set if the script fails.
-const SCRIPTS: [(&str, &str); 8] = [
+const SCRIPTS: [(&str, &str); 11] = [
     ("no_guests", "test \"$(uname -sm)\" = 'Linux x86_64' && setarch --addr-no-randomize true"),
     ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),
     ("no_network", "unshare --map-root-user --net --mount --pid --fork ip link set lo up"),
     ("no_veth", "unshare --map-root-user --net sh -c 'ip link add switch type bridge && ip link add cable type veth'"),
     ("no_python", "python3 --version"),
+    ("no_go", "go version"),
+    ("no_java", "javac -version"),
+    ("no_gdb", "gdb --version"),
     ("no_curl", "curl --version"),
     ("no_system_python", "/usr/bin/python3 -c 'import urllib.request; dict[str, int]'"),
     ("no_openssl", "openssl req -help 2>&1 | grep -e -CAkey"),

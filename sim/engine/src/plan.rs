@@ -1,7 +1,7 @@
 //! Everything that defines a run, before it begins.
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use detcd_programs::{Programs, oracle::Reference, search::Choice};
+use detcd_programs::{Debugging, Programs, oracle::Reference, search::Choice};
 use detcd_sim_core::{
     injected_bugs::InjectedBug,
     injector::Injector,
@@ -12,7 +12,7 @@ use detcd_sim_core::{
         },
         replay_check::ProvenRecorder,
     },
-    scenario::{Scenario, schedule::Schedule},
+    scenario::{Scenario, programs::MachineSpin, schedule::Schedule},
 };
 use detcd_world::{
     cluster::{Cluster, Wrap},
@@ -36,6 +36,7 @@ pub struct Plan {
     pub repeats: Option<Fingerprints>,
     /// The refusals that a run without faults has survived, once that is known.
     pub harmless_refusals: Option<Refusals>,
+    pub debugging: Debugging,
     pub fork: Option<Fork>,
     pub recording: Recording,
     /// A program that runs in place of the scenario's clients. The run is over when it ends.
@@ -92,7 +93,9 @@ impl Plan {
         let interleaving = scenario.interleaving();
         let bug = scenario.bug();
         let scenario = Arc::new(scenario.of_seed(seed));
+        let spins = scenario.programs.spins.clone();
         Plan {
+            debugging: Debugging { spins, is_repetition: scenario.found.is_some(), cores: None },
             scenario,
             seed,
             interleaving,
@@ -107,6 +110,11 @@ impl Plan {
             choice: None,
             search_failure: None,
         }
+    }
+
+    /// Returns the plan that repeats a run of this plan, which has had these spins.
+    pub fn repeating(&self, spins: &[MachineSpin]) -> Plan {
+        Plan { debugging: Debugging { spins: spins.to_vec(), is_repetition: true, cores: None }, ..self.clone() }
     }
 
     /// Whether programs of a user run.

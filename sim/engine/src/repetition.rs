@@ -21,8 +21,7 @@ const SHARE: u64 = 10;
 /// A failure under the rules of POSIX is tried this often under those of ext4.
 pub const EXT4_TRIES: u64 = 6;
 
-const CAUSES: &str =
-    "The usual causes are files of your computer that change during the runs, and the instruction rdrand";
+const CAUSES: &str = "The usual cause is a file of your computer that changes during the runs";
 
 /// Like [`runner::run`], but if the plan has guests, repeats every failing run and a sample of the passing runs. A row
 /// of the report says whether the two runs matched.
@@ -73,7 +72,7 @@ pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
     }
     let repeats = Some(run.guest_calls.fingerprints());
     let harmless_refusals = Some(run.guest_calls.harmless.clone());
-    let again = execute(&Plan { trace: None, repeats, harmless_refusals, ..plan.clone() });
+    let again = execute(&Plan { trace: None, repeats, harmless_refusals, ..plan.repeating(&run.spins) });
     let verdict = match difference(run, &again) {
         None => Verdict::Holds { checked: run.guest_calls.count as u64, undecided: 0 },
         Some(difference) => Verdict::Undecided { why: format!("THIS RUN DOES NOT REPEAT. {difference}. {CAUSES}") },

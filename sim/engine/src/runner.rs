@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::File, net::IpAddr, pin::pin, sync::Arc, tim
 use detcd_history::{Event, NodeNumber, Phase, WATCH_CLIENTS_FROM};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_programs::{
-    Cleanup, Comparison, Log, PROGRAMS, Programs, Settings, StoreLog,
+    Cleanup, Comparison, Debugging, Log, PROGRAMS, Programs, Settings, StoreLog,
     search::{self, CalmRun, Searched},
 };
 use detcd_selftest::{fast, trials};
@@ -22,7 +22,10 @@ use detcd_sim_core::{
         Ops, Run, earlier_release,
         options::{checker_config, cluster_options, has_users, link},
     },
-    scenario::{Recovers, Scenario, World, programs::PROGRAMS_MAX},
+    scenario::{
+        Recovers, Scenario, World,
+        programs::{MachineSpin, PROGRAMS_MAX},
+    },
     workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient, WorkloadOptions},
 };
 use detcd_world::{
@@ -39,6 +42,8 @@ pub use super::plan::{Fork, Inside, Plan, Program, Recording};
 
 /// The time limit for getting the lock on the history. A simulation that hangs may never release that lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// A run begins at most this often because its guests spin. A loop needs one attempt in each process that has it.
+const ATTEMPTS_MAX: usize = 64;
 /// The operator's client number, which gives it an address.
 const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
 
@@ -63,11 +68,25 @@ pub struct Shared {
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     match plan.scenario.world {
         World::Full => {
-            let run = execute(plan, progress, simulate);
-            without_excuse(plan, &run).map_or(run, |plan| execute(&plan, progress, simulate))
+            let execute = |plan: &Plan| execute(plan, progress, simulate);
+            let run = until_spins_are_known(plan, execute);
+            without_excuse(plan, &run).map_or(run, |plan| until_spins_are_known(&plan, execute))
         }
         World::Fast => execute(plan, progress, simulate_fast),
     }
+}
+
+/// Begins a run again each time that it has found a loop which can be interrupted only if it is known in advance.
+pub fn until_spins_are_known(plan: &Plan, execute: impl Fn(&Plan) -> Run) -> Run {
+    let mut plan = plan.clone();
+    for _ in 1..ATTEMPTS_MAX {
+        let run = execute(&plan);
+        if run.spins.len() == plan.debugging.spins.len() {
+            return run;
+        }
+        plan.debugging.spins = run.spins;
+    }
+    execute(&plan)
 }
 
 /// If refused system calls have excused the failure of a run with faults, tries the programs without the faults. If
@@ -79,11 +98,13 @@ fn without_excuse(plan: &Plan, excused: &Run) -> Option<Plan> {
         return None;
     }
     let scenario = Arc::new(Scenario { faults: Vec::new(), ..(*plan.scenario).clone() });
-    let calm = execute(&Plan { scenario, fork: None, trace: None, repeats: None, ..plan.clone() }, &|_| {}, simulate);
+    let calm = Plan { scenario, fork: None, trace: None, repeats: None, ..plan.repeating(&excused.spins) };
+    let calm = until_spins_are_known(&calm, |plan| execute(plan, &|_| {}, simulate));
     let holds = calm.abort.is_none() && !calm.has_violation() && calm.undecided(PROGRAMS).is_none();
     let refusals = calm.guest_calls.refusals;
     let helps = holds && !refusals.is_disjoint(&excused.guest_calls.refusals);
-    helps.then(|| Plan { harmless_refusals: Some(refusals), ..plan.clone() })
+    let debugging = Debugging { spins: excused.spins.clone(), ..plan.debugging.clone() };
+    helps.then(|| Plan { harmless_refusals: Some(refusals), debugging, ..plan.clone() })
 }
 
 /// Like [`Plan::new`], but first makes a survey if the scenario has `[search]` or `[compare]`.
@@ -111,10 +132,12 @@ pub fn execute<F: Future<Output = ()>>(
     let shared = Arc::new(Mutex::new(Shared::default()));
     let (simulated, own) = (plan.clone(), shared.clone());
     let ended = watchdog::simulate(plan.executor_seed(), move || simulate(simulated, own), progress);
-    collect(&shared.lock(), ended, plan.scenario.cluster.election_ms)
+    let mut run = collect(&shared.lock(), ended, plan.scenario.cluster.election_ms);
+    run.spins = [&plan.debugging.spins[..], &run.spins].concat();
+    run
 }
 
-fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, election_ms: u64) -> Run {
+fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: u64) -> Run {
     let recorder = shared.recorder.as_ref();
     abort = abort.or(shared.failure.clone());
     if abort.is_none()
@@ -127,7 +150,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
         let text = format!("after the faults, these machines did not join or leave the cluster as planned: {machines}");
         abort = Some(Abort { kind: AbortKind::Incomplete, text });
     }
-    let mut abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: AbortKind::Contract, text }));
+    let abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: AbortKind::Contract, text }));
     // A simulation that hangs may hold the lock on the record. In that case the report has only the reason for the
     // abort, without the history or the checkers' results.
     let results = recorder.and_then(|recorder| {
@@ -137,15 +160,11 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
             let _ = record.flush();
             let history = std::mem::take(&mut record.history);
             let guest_calls = std::mem::take(&mut record.guest_calls);
-            (record.hash(), history, record.checkers.finish(), guest_calls, record.host_files.paths())
+            let spins = Vec::from_iter(record.new_spin.take().map(|(machine, spin)| MachineSpin { machine, spin }));
+            (record.hash(), history, record.checkers.finish(), guest_calls, record.host_files.paths(), spins)
         })
     });
-    let ((hash, events), history, checkers, mut guest_calls, host_files) = results.unwrap_or_default();
-    if let Some(hang) = abort.as_mut().filter(|abort| abort.kind == AbortKind::Hang && is_in_guest)
-        && let Some(text) = guest_calls.excuse(&hang.text)
-    {
-        *hang = Abort { kind: AbortKind::Stall, text };
-    }
+    let ((hash, events), history, checkers, guest_calls, host_files, spins) = results.unwrap_or_default();
     let checks = match &abort {
         Some(Abort { kind: AbortKind::Stall, text }) => vec![(PROGRAMS, Verdict::Undecided { why: text.clone() })],
         _ => shared.checks.clone(),
@@ -163,6 +182,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort, is_in_guest }: Ended, 
         guest_calls,
         fails_on_ext4: None,
         host_files,
+        spins,
     }
 }
 
@@ -282,6 +302,7 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         comparison,
         file_system: scenario.disk.file_system,
         is_survey: scenario.programs.search.is_some(),
+        debugging: plan.debugging.clone(),
     };
     Programs::new(net.clone(), store, Seed(plan.seed), settings)
 }
@@ -475,7 +496,7 @@ mod tests {
         is_locked.recv().unwrap();
         let shared = Shared { recorder: Some(recorder), ..Shared::default() };
         let abort = Abort { kind: AbortKind::Hang, text: String::new() };
-        let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()), is_in_guest: false };
+        let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()) };
         assert_eq!(collect(&shared, ended, 1_000).abort, Some(abort));
         unlock.send(()).unwrap();
         holder.join().unwrap();

@@ -1,7 +1,7 @@
 //! Defines the command that starts a guest, and the ways in which a guest can end.
 use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use crate::{Account, FileSystem, Image};
+use crate::{Account, FileSystem, Image, Spin};
 
 /// The home directory and the first working directory of each guest without an image.
 pub const HOME: &str = "/machine";
@@ -71,6 +71,7 @@ impl fmt::Display for Exit {
             Exit::Code(code) => write!(f, "exit code {code}"),
             Exit::Signal(libc::SIGABRT) => f.write_str("SIGABRT"),
             Exit::Signal(libc::SIGBUS) => f.write_str("SIGBUS"),
+            Exit::Signal(libc::SIGFPE) => f.write_str("SIGFPE"),
             Exit::Signal(libc::SIGILL) => f.write_str("SIGILL"),
             Exit::Signal(libc::SIGKILL) => f.write_str("SIGKILL"),
             Exit::Signal(libc::SIGPIPE) => f.write_str("SIGPIPE"),
@@ -81,7 +82,7 @@ impl fmt::Display for Exit {
     }
 }
 
-/// The reason why a guest cannot start or cannot continue. None of these errors is a bug in the guest's program. Each
+/// The reason why a guest cannot start or cannot continue. Only `Hangs` is a bug in the guest's program. Each
 /// message is printed after the program's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -94,4 +95,9 @@ pub enum Error {
     Start(String),
     #[error("cannot go on: {0}")]
     Lost(String),
+    /// The run has to begin again, with this spin in its [`Options`](crate::Options).
+    #[error("spins in a loop that can be interrupted only if the run begins again")]
+    Spins(Spin),
+    #[error("hangs: {0}")]
+    Hangs(String),
 }

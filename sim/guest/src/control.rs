@@ -1,13 +1,13 @@
 //! Lets other tasks and threads see the processes of a guest, signal them and kill them.
-use std::{collections::BTreeMap, fs, io, mem, ptr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, fs, io, mem, ptr, sync::Arc};
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
 use crate::Output;
 
-/// The unit of the CPU times in `proc_pid_stat(5)`.
-const TICK: Duration = Duration::from_millis(10);
+/// A sentence about a thread, followed by its backtrace. Displaying it can take a second, because that reads the symbols.
+pub type Report = Arc<dyn fmt::Display + Send + Sync>;
 
 /// A handle to a guest. Clones refer to the same guest. To pause all its processes, do not poll it. To kill them, drop
 /// it.
@@ -29,6 +29,8 @@ struct State {
     /// Maps the id of each real process to the id that the guest sees. An entry is removed before the host can reuse
     /// the real id for another process.
     processes: BTreeMap<i32, i32>,
+    crash: Option<Report>,
+    endless_loop: Option<Report>,
 }
 
 /// A running process of a guest.
@@ -72,14 +74,14 @@ impl Control {
         begun.map(|(output, line)| (output, String::from_utf8_lossy(&line).into_owned())).collect()
     }
 
-    /// Returns the real CPU time that the running processes have used. It drops when one of them ends.
-    pub fn cpu_time(&self) -> Duration {
-        let ticks = |real: &i32| {
-            let status = fs::read_to_string(format!("/proc/{real}/stat")).ok()?;
-            let user_and_system = status.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-            user_and_system.map(|ticks| ticks.parse::<u32>().ok()).sum::<Option<u32>>()
-        };
-        TICK * self.0.state.lock().processes.keys().filter_map(ticks).sum()
+    /// Describes the latest crash of one of the guest's processes.
+    pub fn crash(&self) -> Option<Report> {
+        self.0.state.lock().crash.clone()
+    }
+
+    /// Describes a thread that has been spinning for half of [`Options::spin_max`](crate::Options::spin_max).
+    pub fn endless_loop(&self) -> Option<Report> {
+        self.0.state.lock().endless_loop.clone()
     }
 
     /// Returns the resident memory of the running processes. A page counts for each process that maps it.
@@ -121,6 +123,14 @@ impl Control {
 
     pub(crate) fn take_line(&self, output: Output) -> Vec<u8> {
         mem::take(&mut self.0.lines.lock()[output as usize])
+    }
+
+    pub(crate) fn set_crash(&self, report: Report) {
+        self.0.state.lock().crash = Some(report);
+    }
+
+    pub(crate) fn set_endless_loop(&self, report: Option<Report>) {
+        self.0.state.lock().endless_loop = report;
     }
 
     pub(crate) fn add_process(&self, real: i32, pid: i32) {

@@ -17,19 +17,21 @@ mod image;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod linux;
 mod machine;
+mod options;
 mod storage;
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod unsupported;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-pub use self::linux::{Disk, check_host, run};
+pub use self::linux::{Disk, check_host, cpu_features, run};
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-pub use self::unsupported::{Disk, check_host, run};
+pub use self::unsupported::{Disk, check_host, cpu_features, run};
 pub use self::{
     command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
-    control::{Control, ProcessInfo},
+    control::{Control, ProcessInfo, Report},
     host_files::HostFiles,
     image::{Account, Image, ImageConfig},
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
+    options::{Options, Spin},
     storage::{Admission, DataLoss, DiskOp, DiskOpKind, FileSystem, Loss, Storage},
 };

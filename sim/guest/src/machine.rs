@@ -7,6 +7,7 @@ use std::{
     hash::{Hash, Hasher},
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    path::PathBuf,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -66,6 +67,9 @@ pub trait Machine {
 
     /// Called when a system call fails only because the simulator lacks something that Linux has.
     fn refused(&self, call: &SystemCall);
+
+    /// Returns a folder once the moment has come at which the guest's processes are to be saved for a debugger.
+    fn core_folder(&self) -> Option<PathBuf>;
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -3,7 +3,7 @@ use std::{env, io, rc::Rc};
 
 use detcd_disk::Rng;
 
-use crate::{Command, Control, Error, Exit, HostFiles, Installation, Loss, Machine};
+use crate::{Command, Control, Error, Exit, HostFiles, Installation, Loss, Machine, Options};
 
 #[derive(Clone)]
 pub struct Disk;
@@ -42,6 +42,10 @@ pub fn check_host() -> Result<(), Error> {
 
 /// # Errors
 /// Always fails, because guests cannot run on this system.
-pub async fn run(_: &Command, _: Disk, _: Rc<dyn Machine>, _: Control, _: u64) -> Result<Exit, Error> {
+pub async fn run(_: &Command, _: Disk, _: Rc<dyn Machine>, _: Control, _: Options) -> Result<Exit, Error> {
     Err(check_host().expect_err("no guest runs here"))
+}
+
+pub fn cpu_features() -> String {
+    String::new()
 }

@@ -2,6 +2,7 @@
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    path::PathBuf,
     pin::Pin,
     sync::{
         Arc,
@@ -19,6 +20,7 @@ use detcd_sim_core::{monitor::recorder::Recorder, scenario::programs::ProgramOpt
 use detcd_world::{
     addresses::{CLIENT_PORT, host_of},
     clock::SimClock,
+    executor::SimTime,
     net::{self, Backoff, ProcessNet, SimListener},
 };
 use futures::{FutureExt, future::LocalBoxFuture};
@@ -57,6 +59,8 @@ pub struct Host {
     pub start: u64,
     pub options: ProgramOptions,
     pub recorder: Recorder,
+    /// The time at which the processes are saved for a debugger, and the folder for them.
+    pub cores: Option<(Duration, PathBuf)>,
     pub print: Box<Print>,
 }
 
@@ -160,6 +164,10 @@ impl Machine for Host {
         if !self.options.is_infrastructure && !self.options.harmless_refusals.iter().any(|name| name == call.name) {
             self.recorder.refused_call(&self.name, call);
         }
+    }
+
+    fn core_folder(&self) -> Option<PathBuf> {
+        self.cores.as_ref().filter(|(at, _)| *at <= SimTime::current().now()).map(|(_, folder)| folder.clone())
     }
 }
 

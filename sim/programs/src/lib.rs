@@ -69,7 +69,7 @@ pub use self::{
         comparison::{Comparison, INPUT_LOST},
         output::MARK,
     },
-    guest::Guest,
+    guest::{Cores, Debugging, Guest},
     log::{Log, Stop},
     store::StoreLog,
 };
@@ -119,6 +119,7 @@ pub struct Settings {
     pub file_system: FileSystem,
     /// Whether a search makes this run to learn its places.
     pub is_survey: bool,
+    pub debugging: Debugging,
 }
 
 /// Ends all guests and frees their disks when it is dropped, even during a panic.
@@ -271,6 +272,7 @@ impl Programs {
             disk: GuestDisk::new(name.as_str().into(), log.clone(), settings.is_survey),
             leaders: self.0.leaders.clone(),
             startup: self.0.startup.clone(),
+            debugging: settings.debugging.clone(),
             clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
             name: name.into(),
             number,

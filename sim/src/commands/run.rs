@@ -15,7 +15,12 @@ use detcd_engine::{
 };
 use detcd_history::Stamped;
 use detcd_programs::search;
-use detcd_sim_core::{fields::spelling, monitor::watchdog, run::Run, scenario::schedule::Schedule};
+use detcd_sim_core::{
+    fields::spelling,
+    monitor::watchdog,
+    run::Run,
+    scenario::{programs::MachineSpin, schedule::Schedule},
+};
 use detcd_world::seed::Seed;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 
@@ -59,6 +64,9 @@ pub struct Args {
     /// Write a trace to this file, with every event that goes into the run's hash, such as your programs' system calls
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
+    /// Repeat a run that has had these spins
+    #[arg(long, hide = true, num_args = 0..)]
+    repeat_spins: Option<Vec<MachineSpin>>,
     #[command(flatten)]
     results: Results,
     /// Write the run to this file as a trace that https://ui.perfetto.dev opens
@@ -110,7 +118,7 @@ pub fn main(args: &Args) -> u8 {
         Err(code) => return repro::exit_code_of_wrong_file(&args.run.scenario, code),
     };
     let plan = match args.fork.apply(&args.run, plan) {
-        Ok(plan) => plan,
+        Ok(plan) => args.repeat_spins.as_ref().map_or(plan.clone(), |spins| plan.repeating(spins)),
         Err(code) => return code,
     };
     if let Err(error) = start_log(&args.log) {

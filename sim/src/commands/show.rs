@@ -2,6 +2,7 @@
 use std::{
     io::{self, BufRead, IsTerminal, Write},
     num::NonZeroUsize,
+    path::PathBuf,
     str::FromStr,
     time::Duration,
 };
@@ -14,9 +15,10 @@ use detcd_history::{Nanos, Stamped};
 use detcd_oracle::describe::names::Names;
 
 use super::{
-    common::{ForkOptions, RunOptions, jobs_or_cores, parse_moment, parse_time, usage_error},
+    common::{ForkOptions, RUNS, RunOptions, jobs_or_cores, parse_moment, parse_time, usage_error},
     fork,
 };
+use crate::cores;
 
 /// Show the state of every member, message, call and fault at one moment of a run
 ///
@@ -33,6 +35,14 @@ pub struct Args {
     /// The default is the first violation, or else the end of the run. The option can be repeated.
     #[arg(long, value_name = "EVENT|TIME")]
     at: Vec<Place>,
+    /// Save the processes of this machine at that moment as core files, for gdb, Delve or py-spy
+    ///
+    /// The output has the commands that open them. The files of an earlier call are replaced.
+    #[arg(long, value_name = "MACHINE", conflicts_with = "fork")]
+    core: Option<String>,
+    /// The folder in which --core saves its files, in a folder of their own
+    #[arg(long, value_name = "DIR", default_value = RUNS)]
+    runs: PathBuf,
     /// Find out which faults the failure needs, by continuing the run from that moment in several ways
     ///
     /// The run is continued without each fault that is active or starts later, without all of them, and with different
@@ -88,6 +98,9 @@ pub fn main(args: &Args) -> u8 {
         Ok(plan) => plan,
         Err(code) => return code,
     };
+    if let Some(Err(error)) = args.core.as_ref().map(|machine| cores::check_machine(&plan, machine)) {
+        return usage_error(error);
+    }
     let run = runner::run(&plan, &|_| {});
     let Some(last) = run.history.last() else { return usage_error("the run has no events") };
     let violation = symptoms(&run).first().and_then(|first| first.event).unwrap_or(last).sequence;
@@ -103,14 +116,18 @@ pub fn main(args: &Args) -> u8 {
         shown
     };
     let mut count = 0;
-    places.into_iter().for_each(|place| count = show(place));
+    places.iter().for_each(|place| count = show(*place));
     if run.is_thread_lost() {
         let code =
             if args.fork { usage_error("--fork cannot continue a run that hangs or needs too much memory") } else { 0 };
         std::process::exit(i32::from(code)); // The simulation's thread cannot be ended in any other way.
     }
+    let from = run.history[..count].last().map_or(Nanos(0), |event| event.at);
+    if let Some(machine) = &args.core {
+        let at = if let Some(Place::Time(time)) = places.last() { *time } else { from };
+        return cores::save(&plan, &run, machine, at, &args.runs).map_or_else(usage_error, |()| 0);
+    }
     if args.fork {
-        let from = run.history[..count].last().map_or(Nanos(0), |event| event.at);
         if let Err(error) = fork::compare(&args.run, &plan, &run, from, jobs_or_cores(args.jobs), args.time) {
             return usage_error(error);
         }

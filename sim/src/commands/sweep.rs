@@ -307,7 +307,7 @@ fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
     if summary.result != RunResult::Holds || !is_repeated {
         return summary;
     }
-    match try_with(scenario, *seed, bug, &[]) {
+    match try_with(scenario, *seed, bug, &[&["--repeat-spins".to_owned()], &summary.spins[..]].concat()) {
         Ok(again) if again.hash == summary.hash => summary,
         again => {
             let hash = again.map_or_else(|error| error, |again| again.hash);

@@ -100,7 +100,7 @@ pub fn run_guests(plan: &Plan, binary: &Binary) -> Run {
         let binary = binary.clone();
         runner::execute(plan, &|_| {}, move |plan, shared| async move { drive_guests(&plan, &shared, &binary).await })
     };
-    let mut run = execute(plan);
+    let mut run = runner::until_spins_are_known(plan, execute);
     repetition::confirm(&mut run, plan, execute);
     run
 }

@@ -95,6 +95,7 @@ fn check(history: Vec<Stamped>, members: &[Member]) -> Run {
         guest_calls: Default::default(),
         fails_on_ext4: None,
         host_files: Vec::new(),
+        spins: Vec::new(),
         history,
     }
 }

@@ -123,7 +123,7 @@ fn the_seed_decides_times_random_numbers_ids_addresses_and_the_order_of_threads(
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_guest_holds_no_real_socket() {
-    let scenario = Scenario::of_steps(&["listen", "print listening", "spin"], "");
+    let scenario = Scenario::of_steps(&["listen", "print listening", "busy"], "");
     let running = super::limits::Running::start(&scenario);
     let descriptors = fs::read_dir(format!("/proc/{}/fd", running.guest)).unwrap();
     let links: Vec<_> =

@@ -114,7 +114,7 @@ fn a_command_can_run_as_root() {
 #[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {
     let step = "sleep 87654";
-    let command = specimen(&["fork", "spin", step]);
+    let command = specimen(&["fork", "busy", step]);
     let failure = Test::default().seeds(1..=1).failure(move |world| {
         world.start_command("a", &command);
         sleep(seconds(1))

@@ -13,6 +13,7 @@ DETCD_SIM_BIN names the simulator; without it, cargo builds one.
 import argparse
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -55,6 +56,8 @@ STORES = {
     "minio": Store(HERE / "stores/minio.toml", "minio", BARRIER, losses=100),
     "git": Store(HERE / "stores/git.toml", fix=BARRIER, losses=100),
     "mariadb": Store(HERE / "stores/mariadb.toml", "mariadb", losses=100),
+    "mysql": Store(HERE / "stores/mysql.toml", "mysql", losses=10),
+    "rocksdb": Store(HERE / "stores/rocksdb.toml", "rocksdb", ('SYNC = "no"', 'SYNC = "yes"'), losses=100),
     "zookeeper": Store(HERE / "stores/zookeeper.toml", "zookeeper", losses=100),
 }
 
@@ -75,6 +78,8 @@ def try_store(name: str, is_quick: bool, surveys: str) -> None:
         install.ensure(store.package)
         os.environ["PATH"] += f":{OUT / store.package / 'bin'}"
     text = store.scenario.read_text()
+    for package in re.findall(r"target/ecosystem-guests/([\w-]+)", text):
+        install.ensure(package)
     if "target/debug/detcd" in text and "DETCD_BIN" not in os.environ:
         subprocess.run(["cargo", "build", "--bin", "detcd"], cwd=ROOT, check=True)
     if store.fix:

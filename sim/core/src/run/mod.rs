@@ -14,6 +14,7 @@ pub use self::ops::Ops;
 use crate::{
     injector::FaultStats,
     monitor::{coverage::Coverage, recorder::guest_calls::GuestCalls, watchdog::Abort},
+    scenario::programs::MachineSpin,
 };
 
 /// The results of a run.
@@ -35,6 +36,8 @@ pub struct Run {
     pub fails_on_ext4: Option<bool>,
     /// See [`HostFiles`](detcd_guest::HostFiles).
     pub host_files: Vec<PathBuf>,
+    /// The loops of guests that this attempt has known in advance, and the one that it has found, if any.
+    pub spins: Vec<MachineSpin>,
 }
 
 impl Run {

@@ -23,7 +23,7 @@ impl Environment {
             Environment {
                 simulator: text("simulator", "This is the version of the simulator, and a hash of its binary."),
                 kernel: text("kernel", "This is the version of the computer's kernel."),
-                cpu: text("cpu", "The processor had these of the features by which libraries choose their code."),
+                cpu: text("cpu", "The programs have seen these features of the processor."),
                 images: fields.named_texts("images", "This table has the ID of each image."),
                 files: fields.named_texts("files", "This table has a hash of each file that the programs have used."),
             }

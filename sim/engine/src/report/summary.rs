@@ -127,6 +127,9 @@ pub struct Summary {
     /// apart from the summary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_files: Vec<String>,
+    /// The loops of guests that the simulator had to know in advance, as a repro file lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spins: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +186,7 @@ impl Summary {
             wall_ms: wall.as_millis() as u64,
             saved: None,
             host_files: Vec::new(),
+            spins: run.spins.iter().map(ToString::to_string).collect(),
         }
     }
 

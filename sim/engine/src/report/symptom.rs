@@ -62,7 +62,7 @@ fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
             Event::Exited { node, .. } => abort.text.contains(&format!(" {node} ")),
             _ => false,
         }),
-        AbortKind::Check | AbortKind::Program => {
+        AbortKind::Check | AbortKind::Program | AbortKind::Loop => {
             let is_failure =
                 |stamped: &&Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Failed { .. }, .. });
             history.iter().find(is_failure).or(history.last())
@@ -88,7 +88,7 @@ impl Symptom<'_> {
     /// Whether a user's program is to blame, rather than a member.
     pub(crate) fn is_of_program(&self, run: &Run) -> bool {
         match self.what {
-            What::Abort(Abort { kind: AbortKind::Check | AbortKind::Program, .. }) => true,
+            What::Abort(Abort { kind: AbortKind::Check | AbortKind::Program | AbortKind::Loop, .. }) => true,
             // The text of a panic or a hang begins with a node's name if that node's replica was taking a step.
             What::Abort(Abort { kind: AbortKind::Panic | AbortKind::Hang, text }) => {
                 !text.starts_with("in n")
@@ -166,6 +166,7 @@ mod tests {
             guest_calls: Default::default(),
             fails_on_ext4: None,
             host_files: Vec::new(),
+            spins: Vec::new(),
         };
         let symptoms = symptoms(&run);
         let names: Vec<_> = symptoms.iter().map(Symptom::name).collect();

@@ -1,7 +1,8 @@
 //! A simulated Linux machine on x86-64. Each module may use the ones listed before it:
 //!
 //! 1. `abi` has the types of the arguments and results of system calls, `wait` the wait queues, and `clock` the time.
-//! 2. `tracee` starts, stops and resumes real processes.
+//! 2. `tracee` starts, stops and resumes real processes. `code` examines and patches their machine code, and `debug`
+//!    makes backtraces and core files.
 //! 3. `fs` is the machine's tree of files. It is the only part that survives a restart.
 //! 4. `files` has the objects that descriptors refer to, and `net` adds sockets to them.
 //! 5. `kernel` is the state of the running machine: its processes with their threads, signals and futexes.
@@ -10,6 +11,8 @@
 mod abi;
 mod calls;
 mod clock;
+mod code;
+mod debug;
 mod files;
 mod fs;
 mod kernel;
@@ -22,9 +25,9 @@ use std::{future::poll_fn, rc::Rc};
 
 use futures::{FutureExt, future::LocalBoxFuture};
 
-pub use self::{fs::Disk, tracee::check_host};
+pub use self::{code::cpu::features as cpu_features, fs::Disk, tracee::check_host};
 use self::{kernel::Kernel, scheduler::Scheduler};
-use crate::{Command, Control, Error, Exit, Machine};
+use crate::{Command, Control, Error, Exit, Machine, Options};
 
 /// Runs a program until its first process ends. As in a container, all other processes are then killed. They are also
 /// killed if this future is dropped, or if its thread ends in any way.
@@ -38,10 +41,10 @@ pub fn run(
     disk: Disk,
     machine: Rc<dyn Machine>,
     control: Control,
-    seed: u64,
+    options: Options,
 ) -> LocalBoxFuture<'_, Result<Exit, Error>> {
     let running = async move {
-        let mut scheduler = Scheduler::new(Kernel::boot(command, disk, machine, control, seed)?);
+        let mut scheduler = Scheduler::new(Kernel::boot(command, disk, machine, control, options.seed)?, options);
         poll_fn(|cx| scheduler.poll(cx)).await
     };
     running.boxed_local()

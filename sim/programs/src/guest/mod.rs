@@ -3,6 +3,7 @@
 //! end too.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+mod debugging;
 mod files;
 mod processes;
 
@@ -40,6 +41,7 @@ use detcd_world::{
 use parking_lot::Mutex;
 use regex_lite::Regex;
 
+pub use self::debugging::{Cores, Debugging};
 use super::{
     calls::Calls,
     checks::output::{Line, Reader, is_operation, is_panic},
@@ -84,6 +86,7 @@ pub struct Setup {
     pub disk: GuestDisk,
     pub leaders: Leaders,
     pub startup: Startup,
+    pub debugging: Debugging,
 }
 
 /// The command and the disk with which a guest starts, or the reason why it cannot start.
@@ -232,6 +235,8 @@ impl Guest {
 
     async fn run(self, command: Command, disk: Disk, control: Control, start: u64) {
         let Setup { name, number, address, hosts, clock, seed, net, log, calls, balancer, options, .. } = &self.0.setup;
+        let debugging = &self.0.setup.debugging;
+        let cores = debugging.cores_of(name).filter(|cores| SimTime::current().now() <= cores.at);
         let guest = self.clone();
         let host = Host {
             name: name.clone(),
@@ -248,13 +253,14 @@ impl Guest {
             start,
             options: options.clone(),
             recorder: log.recorder().clone(),
+            cores: cores.map(|cores| (cores.at, cores.folder.clone())),
             print: Box::new(move |output, thread, line| guest.printed(output, Some(thread), line)),
         };
         host.net.accept_datagrams();
         let ending = {
             watchdog::add_guest(name, control.clone(), options.memory_mib);
-            let mut running =
-                pin!(detcd_guest::run(&command, disk, Rc::new(host), control, seed.child("start", start).0));
+            let options = debugging.options(name, options, seed.child("start", start));
+            let mut running = pin!(detcd_guest::run(&command, disk, Rc::new(host), control, options));
             poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
         };
         self.ended(ending);
@@ -324,14 +330,28 @@ impl Guest {
 
     fn fail(&self, why: String, running: &Running) {
         let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
-        self.0.setup.log.blame(AbortKind::Program, self.name(), why + &lines);
+        let crash = running.control.crash().map(|crash| format!("\n{crash}")).unwrap_or_default();
+        self.0.setup.log.blame(AbortKind::Program, self.name(), why + &lines + &crash);
+    }
+
+    /// Fails the run because of a loop that nothing ends. `thread` is a sentence, followed by a backtrace.
+    fn report_loop(&self, thread: &str) {
+        let advice = "If this is as it should be, raise the program's spin_ms_max";
+        self.0.setup.log.blame(AbortKind::Loop, self.name(), format!("{} hangs: {thread}\n{advice}", self.name()));
     }
 
     fn ended(&self, ending: Result<Exit, Error>) {
         let Setup { name, options, log, net, .. } = &self.0.setup;
         let exit = match ending {
             Ok(exit) => exit,
-            Err(error) => return log.give_up(format!("{name} {error}")),
+            Err(Error::Hangs(thread)) => return self.report_loop(&thread),
+            Err(error) => {
+                if let Error::Spins(spin) = error {
+                    log.recorder().with(|record| _ = record.new_spin.get_or_insert((name.to_string(), spin)));
+                    tracing::info!(target: "programs", "{name} spins, so the run begins again");
+                }
+                return log.give_up(format!("{name} {error}"));
+            }
         };
         net.kill(self.address());
         let how = match exit {
@@ -386,6 +406,9 @@ impl Guest {
         let mut state = self.0.state.lock();
         state.note_lifetime();
         state.running.iter().for_each(|running| self.report_panic(running));
+        if let Some(thread) = state.running.as_ref().and_then(|running| running.control.endless_loop()) {
+            self.report_loop(&thread.to_string());
+        }
         if self.0.setup.options.on_exit == OnExit::Done && !state.is_done {
             let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
             match &state.running {
@@ -403,7 +426,10 @@ impl Guest {
         state.launch = None;
         if let Some(running) = state.running.take() {
             running.process.kill();
-            running.control.abandon();
+            // Processes that are yet to be saved for a debugger end a moment later, with their task.
+            if self.0.setup.debugging.cores_of(self.name()).is_none() {
+                running.control.abandon();
+            }
         }
     }
 }

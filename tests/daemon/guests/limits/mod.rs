@@ -67,7 +67,7 @@ fn interrupt(scenario: &Scenario, simulator: &mut Child, target: i32, signal: i3
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn no_process_of_a_guest_outlives_a_simulator_that_is_killed() {
-    let script = "sleep 999 & (sleep 999; true) & sleep 1; exec ./specimen 'print here' spin";
+    let script = "sleep 999 & (sleep 999; true) & sleep 1; exec ./specimen 'print here' busy";
     let scenario = Scenario::new(&(shell("a", script) + "files = ['specimen']"));
     for signal in [libc::SIGKILL, libc::SIGTERM, libc::SIGABRT] {
         let mut running = Running::start(&scenario);
@@ -79,7 +79,7 @@ fn no_process_of_a_guest_outlives_a_simulator_that_is_killed() {
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn an_interrupted_sweep_reports_what_it_has_and_leaves_nothing() {
-    let scenario = Scenario::of_steps(&["fork", "spin"], "");
+    let scenario = Scenario::of_steps(&["fork", "busy"], "");
     // A sign of -1 negates the pid, which sends the signal to the whole process group, as a terminal does.
     for (sign, signal) in [(-1, libc::SIGTERM), (1, libc::SIGTERM), (1, libc::SIGKILL)] {
         let mut command = scenario.command(&["sweep", "in/scenario.toml", "--seeds", "1..1"]);
@@ -191,7 +191,7 @@ fn mistakes_in_programs_are_named_before_the_run() {
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_guest_that_needs_too_much_memory_leaves_the_run_undecided() {
-    let report = Scenario::of_steps(&["allocate 100", "spin"], "memory_mib = 50").run();
+    let report = Scenario::of_steps(&["allocate 100", "busy"], "memory_mib = 50").run();
     report.expect(2, &["a needs more than 50 MiB of memory; if it should, raise its memory_mib"]);
     let forks = Scenario::new(&(shell("a", "while :; do sleep 999 & done") + "memory_mib = 10"));
     forks.run().expect(2, &["a needs more than 10 MiB of memory"]);

@@ -45,9 +45,9 @@ fn a_refusal_neither_spoils_a_good_run_nor_excuses_a_broken_invariant() {
 }
 
 #[test]
-#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_hang_after_a_refusal_leaves_the_run_undecided() {
-    Scenario::of_steps(&["unknown-call", "spin"], "").run().expect(2, &[REFUSED, "30 seconds of CPU time"]);
+    Scenario::of_steps(&["unknown-call", "spin"], "").run().expect(2, &[REFUSED, "a hangs: the thread"]);
 }
 
 #[test]

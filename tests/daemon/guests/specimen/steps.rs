@@ -51,6 +51,9 @@ pub fn take_all() -> io::Result<()> {
             "direct" => store::write_directly()?,
             "abort" => process::abort(),
             "panic" => drop(thread::spawn(|| panic!("in another thread")).join()),
+            "busy" => loop {
+                std::hint::black_box(process::id());
+            },
             "spin" => loop {
                 std::hint::spin_loop();
             },
@@ -116,12 +119,18 @@ fn await_wall(arguments: &str) {
     println!("awake");
 }
 
-/// Prints a random number from the CPU's `rdrand` instruction, which the simulation's seed does not control.
+/// Prints a random number from the CPU. The instruction is in generated code, where the simulator cannot find it.
 #[cfg(target_arch = "x86_64")]
 fn rdrand() {
-    let number: u64;
-    // SAFETY: the instruction changes only this register and the flags.
-    unsafe { std::arch::asm!("rdrand {}", out(reg) number) };
+    /// This is `rdrand rax; ret`.
+    const CODE: [u8; 5] = [0x48, 0x0f, 0xc7, 0xf0, 0xc3];
+    let protection = libc::PROT_READ | libc::PROT_WRITE | libc::PROT_EXEC;
+    // SAFETY: the code is written to a new page, and follows the calling convention.
+    let number = unsafe {
+        let page = libc::mmap(ptr::null_mut(), CODE.len(), protection, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1, 0);
+        page.cast::<[u8; 5]>().write(CODE);
+        mem::transmute::<*mut libc::c_void, extern "C" fn() -> u64>(page)()
+    };
     println!("drawn {number}");
 }
 

@@ -14,7 +14,7 @@ mod triggers;
 use std::{fmt::Debug, fs::File, hash::Hash, io, sync::Arc, time::Duration};
 
 use detcd_core::event::NodeEvent;
-use detcd_guest::{HostFiles, SystemCall};
+use detcd_guest::{HostFiles, Spin, SystemCall};
 use detcd_history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped, Text};
 use detcd_oracle::{
     checkers::Checkers,
@@ -68,6 +68,8 @@ pub struct Record {
     /// The system calls of guests, which are too many for the history. They show where a second run begins to differ.
     pub guest_calls: GuestCalls,
     pub host_files: HostFiles,
+    /// A loop with which the run has to begin again.
+    pub new_spin: Option<(String, Spin)>,
 }
 
 impl Recorder {
@@ -95,6 +97,7 @@ impl Recorder {
             checkers,
             guest_calls: GuestCalls::default(),
             host_files: HostFiles::default(),
+            new_spin: None,
         })))
     }
 

@@ -45,8 +45,6 @@ pub struct Ended {
     pub simulated: Duration,
     /// The reason why the simulation did not run to its end.
     pub abort: Option<Abort>,
-    /// Whether the simulation ended in the middle of a step of a guest.
-    pub is_in_guest: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +63,9 @@ pub enum AbortKind {
     Program,
     /// Simulated time stood still.
     Hang,
-    /// Simulated time stood still in a guest that may not be to blame, or guests have reached a limit of memory.
+    /// A thread of a guest is in a loop that nothing ends.
+    Loop,
+    /// The simulator is stuck or has panicked in a step of a guest, or guests have reached a limit of memory.
     /// This is the only kind that does not count as a violation. It leaves the run undecided.
     Stall,
     /// The run needed too much memory.
@@ -85,7 +85,7 @@ impl AbortKind {
             AbortKind::Panic => "panic",
             AbortKind::Check => "check",
             AbortKind::Program => "program",
-            AbortKind::Hang => "hang",
+            AbortKind::Hang | AbortKind::Loop => "hang",
             AbortKind::Stall => "stall",
             AbortKind::Memory => "memory",
             AbortKind::Exit => "exit",
@@ -228,14 +228,13 @@ pub fn simulate<F: Future<Output = ()>>(
     };
     let thread = thread.expect("the system can start a thread");
     let abort = watch(&ended, &shown, progress);
-    let is_in_guest = shown.stepping_guest.lock().is_some();
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
         shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, so it parks itself at its next step.
         shown.guests.lock().values().for_each(|guest| guest.control.abandon());
     } else {
         let _ = thread.join(); // The thread's result has already been received.
     }
-    Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort, is_in_guest }
+    Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort }
 }
 
 /// Installs a hook that keeps a simulation's panic for its report. Other panics go to the previous hook.
@@ -275,7 +274,13 @@ impl Shown {
         let backtrace = own_frames(&Backtrace::force_capture().to_string(), &env::current_dir().unwrap_or_default());
         let mut panic = self.panic.lock();
         if panic.is_none() {
-            *panic = Some((AbortKind::Panic, format!("{}{message}{place}{backtrace}", self.current_node())));
+            *panic = Some(match &*self.stepping_guest.lock() {
+                None => (AbortKind::Panic, format!("{}{message}{place}{backtrace}", self.current_node())),
+                Some(guest) => {
+                    let blame = format!("the simulator has a bug, which is not the fault of {guest}; please report it");
+                    (AbortKind::Stall, format!("{blame}: {message}{place}{backtrace}"))
+                }
+            });
         }
         drop(panic);
         while PANICS_ABORT {
@@ -289,8 +294,7 @@ impl Shown {
         let Some(guest) = self.stepping_guest.lock().clone() else {
             return standstill.add_simulator(CHECK_INTERVAL, &self.current_node());
         };
-        let cpu_time = self.guests.lock().get(&guest).map(|it| it.control.cpu_time()).unwrap_or_default();
-        standstill.add_guest(CHECK_INTERVAL, &guest, cpu_time)
+        standstill.add_guest(CHECK_INTERVAL, &guest)
     }
 
     /// Returns a prefix such as `in n2: ` if the simulation is in the code of a node.

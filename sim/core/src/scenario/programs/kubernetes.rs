@@ -79,6 +79,7 @@ impl KubernetesOptions {
             exit_codes: exit_codes.to_vec(),
             start_ms: Span::just(START_MS),
             is_infrastructure: true,
+            switches_threads: false,
             ..ProgramOptions::new(String::new())
         };
         let api_server = program(API_SERVER.into(), self.api_servers, OnExit::Restart, &[0, 1, 255]);

@@ -5,6 +5,7 @@ mod kubernetes;
 mod launch;
 mod options;
 mod search;
+mod spins;
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use detcd_guest::User;
+pub use detcd_guest::{User, cpu_features};
 use detcd_kubernetes::KUBECONFIG;
 
 pub use self::{
@@ -20,6 +21,7 @@ pub use self::{
     kubernetes::{API_SERVER, KubernetesOptions, MANAGER, Step},
     options::{OnExit, ProgramOptions, is_host_name},
     search::{Compare, Search, SearchedKind},
+    spins::MachineSpin,
 };
 use crate::{
     fields::{Fields, spelling},
@@ -56,6 +58,7 @@ pub struct ProgramList {
     pub has_clients: bool,
     /// The longest time that the programs may take to become ready.
     pub setup_ms: u64,
+    pub spins: Vec<MachineSpin>,
     /// The folder against which relative paths are resolved, if the scenario sets one.
     folder: Option<PathBuf>,
     /// The folder of the scenario's file. `None` if it has no file.
@@ -76,6 +79,7 @@ impl ProgramList {
         let doc = "The run is undecided if the programs that have `ready`, or are named in `after`, are not all ready \
                    within this time.";
         list.setup_ms = fields.number("setup_ms", doc, 1..=super::DAY_MS, 120_000);
+        list.spins = MachineSpin::read_all(fields);
         if list.machines().len() as u64 > PROGRAMS_MAX {
             fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
         }

@@ -40,6 +40,10 @@ pub struct ProgramOptions {
     pub exit_codes: Vec<u64>,
     pub restart_ms: u64,
     pub may_panic: bool,
+    /// The CPU time for which a thread may run without a system call.
+    pub spin_ms_max: u64,
+    /// Whether threads may be switched between their system calls.
+    pub switches_threads: bool,
     /// The most resident memory of the processes of one machine.
     pub memory_mib: u64,
     /// A regular expression for the line that tells which machine leads. See [`Leaders`](super::leaders::Leaders).
@@ -75,6 +79,7 @@ const DAY_MS: i64 = 86_400_000;
 const START_MS: i64 = 2_500;
 const COUNT_MAX: u64 = 50;
 const RESTART_MS: u64 = 1_000;
+const SPIN_MS: u64 = 10_000;
 const RETRIES_PER_SECOND_MAX: u64 = 200;
 const LEADER_DOC: &str = "A line that matches this regular expression tells which of the program's machines is its \
     leader. A fault can then hit `NAME/leader` or `NAME/follower`. Without a group in parentheses, the machine that \
@@ -113,6 +118,8 @@ impl ProgramOptions {
             exit_codes: vec![0],
             restart_ms: RESTART_MS,
             may_panic: false,
+            spin_ms_max: SPIN_MS,
+            switches_threads: true,
             memory_mib: MEMORY_MIB,
             leader: None,
             harmless_refusals: Vec::new(),
@@ -142,6 +149,7 @@ impl ProgramOptions {
         options.read_files(fields);
         options.read_start(fields, has_members);
         options.read_failures(fields, is_in_kubernetes);
+        options.read_threads(fields);
         options.leader = fields.text("leader", LEADER_DOC, false);
         if let Some(Err(error)) = options.leader.as_deref().map(regex_lite::Regex::new) {
             fields.wrong("leader", format!("{error}; expected a regular expression"));
@@ -229,6 +237,16 @@ impl ProgramOptions {
         if starts_at_once && !has_members && !fields.is_set("start_ms") {
             self.start_ms = Span::just(0);
         }
+    }
+
+    fn read_threads(&mut self, fields: &mut Fields) {
+        let doc = "The run fails with `hang` if a thread stays in one loop for this much CPU time without a system \
+                   call, or if it has been spinning for half of this time when the run ends. Raise the limit for a \
+                   program that computes for long, or that waits for work by spinning.";
+        self.spin_ms_max = fields.number("spin_ms_max", doc, SPIN_MS..=DAY_MS as u64, SPIN_MS);
+        let doc = "If true, the seed also switches the program's threads between their system calls, at breakpoints \
+                   in its code. Turn this off for a program that compares its own code with a checksum.";
+        self.switches_threads = fields.flag("switches_threads", doc, true);
     }
 
     /// Reads the fields that say what counts as a failure of the program.

@@ -8,12 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use detcd_sim_core::scenario::{Environment, programs::ProgramList};
+use detcd_sim_core::scenario::{
+    Environment,
+    programs::{ProgramList, cpu_features},
+};
 use xxhash_rust::xxh3::Xxh3;
-
-/// The features by which glibc, Go, OpenSSL and the JVM choose their code, as `/proc/cpuinfo` calls them.
-const FEATURES: &str = "adx aes amx_tile avx avx2 avx512bw avx512dq avx512f avx512vl avx512vbmi bmi1 bmi2 erms fma fsrm \
-    gfni movbe pclmulqdq popcnt rtm sha_ni sse4_2 vaes vpclmulqdq xsavec";
 
 /// Describes this computer, the images of these programs, and those of `files` that are regular files.
 pub fn describe(programs: &ProgramList, files: &[PathBuf]) -> Environment {
@@ -29,13 +28,10 @@ pub fn describe(programs: &ProgramList, files: &[PathBuf]) -> Environment {
         Some((name_from(&real_folder, &real).display().to_string(), short_hash(&real)))
     };
     let read = |path| fs::read_to_string(path).unwrap_or_default();
-    let cpu = read("/proc/cpuinfo");
-    let flags = cpu.lines().find(|line| line.starts_with("flags")).unwrap_or_default();
-    let has = |feature: &&str| flags.split(' ').any(|flag| flag == *feature);
     Environment {
         simulator: format!("{} {}", env!("CARGO_PKG_VERSION"), short_hash(&env::current_exe().unwrap_or_default())),
         kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-        cpu: Vec::from_iter(FEATURES.split(' ').filter(has)).join(" "),
+        cpu: cpu_features(),
         images: images.collect(),
         files: files.iter().filter_map(entry).collect(),
     }

@@ -69,6 +69,9 @@ impl Repro {
             let environment = environment::describe(&plan.scenario.programs, &run.host_files);
             repro.settings.insert("environment".into(), Value::try_from(environment).expect("it has only texts"));
         }
+        if !run.spins.is_empty() {
+            repro.settings.insert("spins".into(), Vec::from_iter(run.spins.iter().map(ToString::to_string)).into());
+        }
         Some(repro)
     }
 

@@ -6,6 +6,7 @@ use std::{
     io::{self, Read},
     mem,
     path::Path,
+    rc::Rc,
     sync::Arc,
 };
 
@@ -16,8 +17,9 @@ use super::{
 };
 use crate::linux::{
     abi::{Answer, Errno, bits_if, ensure, until_zero},
+    code::{Binary, Code, Module, cpu},
     fs::{Contents, EXECUTE, Entry, Follow, join, memory_file},
-    tracee::{LoaderName, Program, Tracee},
+    tracee::{LoaderName, Mapping, Program, Tracee},
 };
 
 /// The simulated time that loading a program takes.
@@ -92,11 +94,16 @@ impl Kernel {
                     gid: settings.user.gid.effective,
                     stack_bytes: settings.limits[libc::RLIMIT_STACK as usize].soft,
                     random: &self.draw_bytes(16),
+                    capabilities: cpu::cpuid(1, 0)[3],
                 };
                 let (tracee, registers) = Tracee::launch(&program, self.vdso.clone(), self.control.clone())?;
-                loading.inspect(|loading| loading.name.restore(&tracee));
+                loading.iter().for_each(|loading| loading.name.restore(&tracee));
+                let code = Rc::new(Kernel::first_code(&tracee, (&file, &entry.path()), loading)?.into());
                 let thread = Thread::new(tracee.first_thread(), registers, name);
-                return Ok((Image { tracee, path: entry.path(), inode, is_own: true }, thread));
+                return Ok((
+                    Image { tracee, code, cpuid_turns: None, path: entry.path(), inode, is_own: true },
+                    thread,
+                ));
             }
             let interpreter = interpreter_of(&head)?;
             let script = mem::replace(&mut path, interpreter[0].clone());
@@ -105,6 +112,29 @@ impl Kernel {
             entry = self.resolver_for(settings).resolve(&settings.directory, &path, Follow::Always)?;
         }
         Err(Errno(libc::ELOOP))
+    }
+
+    /// Patches the program and its dynamic loader, which the host's kernel has mapped.
+    fn first_code(tracee: &Tracee, program: (&Arc<File>, &[u8]), loading: Option<Loading>) -> Answer<Code> {
+        let mut code = Code::default();
+        let mut mappings = tracee.mappings();
+        mappings.retain(|mapping| mapping.is_executable() && mapping.inode != 0);
+        let entry = tracee.entry_point();
+        let own_inode = mappings.iter().find(|mapping| mapping.range.contains(&entry)).map(|mapping| mapping.inode);
+        mappings.sort_by_key(|mapping| Some(mapping.inode) != own_inode);
+        for Mapping { range, offset, inode, name, .. } in mappings {
+            let (file, path) = match &loading {
+                _ if Some(inode) == own_inode => (program.0.clone(), String::from_utf8_lossy(program.1).into()),
+                Some(loading) => (loading.loader.clone(), String::from_utf8_lossy(loading.name.path()).into()),
+                None => (Arc::new(File::open(&name)?), name),
+            };
+            code.add_module(
+                tracee,
+                tracee.first_thread(),
+                Module { range, offset, binary: Binary::of(&file), file, path },
+            )?;
+        }
+        Ok(code)
     }
 
     /// Finds the dynamic loader of a program. Returns `None` if it has none, or if the host's kernel finds the same.

@@ -100,6 +100,16 @@ impl Kernel {
         sleepers
     }
 
+    /// Asserts that no wakeup can be lost: each sleeper belongs to a thread that still waits for it.
+    pub fn check_futexes(&self) {
+        for (sleeper, wakeup) in self.futexes.0.iter().filter_map(|it| Some((it, it.wakeup.upgrade()?))) {
+            let threads = self.processes.get(&sleeper.pid).into_iter().flat_map(|process| process.threads.values());
+            let waiters = threads.filter_map(|thread| thread.wait()).filter(|wait| Rc::ptr_eq(&wait.wakeup, &wakeup));
+            assert_eq!(waiters.count(), 1, "a sleeper on a futex is one thread of its process");
+            assert!(!wakeup.is_woken(), "a thread that was woken has left the queue of its futex");
+        }
+    }
+
     /// Marks the robust mutexes of an ending thread as abandoned, as `exit_robust_list` does in Linux.
     pub(super) fn abandon_mutexes(&mut self, tid: Pid, head: Address) -> Answer<()> {
         let Some([mut entry, offset, pending]) = self.get_optional::<[u64; 3]>(head)? else { return Ok(()) };

@@ -12,15 +12,12 @@ use crate::{
     Exit,
     linux::{
         abi::{Address, Answer, bits_if, pack, padded},
-        tracee::Registers,
+        tracee::{Registers, VECTOR_BYTES},
     },
 };
 
 /// The part of the stack below the stack pointer that a function may use.
 const RED_ZONE_BYTES: u64 = 128;
-/// The space in a signal frame for the vector registers, including AVX-512. It is the same on every CPU, so that the
-/// stack layout does not depend on the host.
-const VECTOR_BYTES: usize = 2_696;
 /// The offsets in a `ucontext_t`.
 const REGISTERS: usize = 40;
 const VECTOR_POINTER: usize = 224;

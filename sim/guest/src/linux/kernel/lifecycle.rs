@@ -21,6 +21,8 @@ use crate::{
 const FORK_NS: u64 = 200_000;
 /// The most threads that a machine can have, so that a fork bomb does not reach the host.
 const THREADS_MAX: usize = 4096;
+/// The JVM has asked for the features of the CPU after about 400 system calls.
+const CPUID_TURNS: u32 = 2_000;
 
 #[derive(Default)]
 pub struct CloneArgs {
@@ -56,6 +58,7 @@ impl Kernel {
         let id = self.last_id;
         match flags.0 & !(COMMON | IGNORED) {
             THREAD => {
+                self.trap_cpuid();
                 let real = self.process().image.tracee.start_thread(self.thread().real)?;
                 let thread = Box::new(self.copy_thread(real, args));
                 self.process_mut().threads.insert(id, thread);
@@ -78,6 +81,24 @@ impl Kernel {
         self.wait(wakeup, None, OnSignal::Finish)
     }
 
+    /// Lets the host trap `cpuid` for a while, if it can. That instruction is patched in files, but the JVM generates it
+    /// when it starts. The trap makes each system call slower by a tenth, so it lasts only for [`CPUID_TURNS`].
+    fn trap_cpuid(&mut self) {
+        if self.process().image.cpuid_turns.is_none() {
+            let traps = self.process().image.tracee.trap_cpuid(self.thread().real, true);
+            self.process_mut().image.cpuid_turns = Some(bits_if(traps, CPUID_TURNS));
+        }
+    }
+
+    pub fn count_turn_for_cpuid(&mut self) {
+        let Process { image, threads, .. } = self.process_mut();
+        let Some(turns @ 1..) = &mut image.cpuid_turns else { return };
+        *turns -= 1;
+        if *turns == 0 {
+            threads.values().for_each(|thread| _ = image.tracee.trap_cpuid(thread.real, false));
+        }
+    }
+
     fn copy_thread(&self, real: Tid, args: &CloneArgs) -> Thread {
         let CloneArgs { flags, stack, tls, child_tid, .. } = *args;
         let parent = self.thread();
@@ -95,7 +116,9 @@ impl Kernel {
         let Process { identity, image, settings, descriptors, .. } = self.process();
         let tracee = image.tracee.fork(self.thread().real, args.flags.has(libc::CLONE_VM), pid)?;
         let thread = self.copy_thread(tracee.first_thread(), args);
-        let image = Image { tracee, inode: image.inode.clone(), path: image.path.clone(), is_own: false };
+        let code = if args.flags.has(libc::CLONE_VM) { image.code.clone() } else { Rc::new((*image.code).clone()) };
+        let image =
+            Image { tracee, code, inode: image.inode.clone(), path: image.path.clone(), is_own: false, ..*image };
         let parent = if args.flags.has(libc::CLONE_PARENT) { identity.parent } else { self.pid };
         let mut child =
             Process::new(Identity { pid, parent, ..*identity }, image, settings.clone(), thread, self.clock.now_ns);
@@ -141,6 +164,9 @@ impl Kernel {
     }
 
     pub fn end_process(&mut self, exit: Exit) {
+        if let Exit::Signal(signal) = exit {
+            self.note_crash(signal);
+        }
         self.release_memory();
         self.close_all(|_, _| true);
         let process = self.processes.remove(&self.pid).expect("the current process lives");

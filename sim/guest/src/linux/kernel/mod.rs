@@ -3,7 +3,7 @@
 //! `process` and `thread` hold the state of each, `lifecycle` creates and ends them, and `exec` loads programs.
 //! `memory` accesses the current process's memory, `open` its paths and descriptors, and `disk` the stored files.
 //! `signals` sends signals, and `handlers` runs their handlers. `futex` and `timers` wake threads. `proc` generates
-//! `/proc` and `/sys`.
+//! `/proc` and `/sys`, and `post_mortem` describes crashes.
 mod disk;
 mod exec;
 mod futex;
@@ -12,6 +12,7 @@ mod lifecycle;
 mod memory;
 mod open;
 mod pending;
+mod post_mortem;
 mod proc;
 mod process;
 mod signals;
@@ -41,15 +42,16 @@ pub use self::{
     pending::{SIGNAL_MAX, SigInfo, SignalFd, SignalSet, SignalWatch, UNBLOCKABLE, bit},
     proc::{CORES, MEMORY_BYTES, RELEASE},
     process::{Action, Change, Identity, Limit, PidFd, Process, Settings, SignalTimer, TimerId, Zombie},
-    thread::{AltStack, Call, OnSignal, Thread},
+    thread::{AltStack, Call, OnSignal, SplitUpdate, Thread},
 };
 use super::{
     abi::{Answer, Errno, Fd, Flags, Halt, Pid, Refused},
     clock::Clock,
+    code::Code,
     files::{Inotify, Lines, Locks, Pipe, Timer},
     fs::{Credentials, Device, Disk, Follow, Inode, Kind, memory_file},
     net::{NAME_SERVER, Network},
-    tracee::{Vdso, check_host, prepare_host},
+    tracee::{Tracee, Vdso, check_host, prepare_host},
 };
 use crate::{ASSERTIONS, Command, Control, Error, Exit, Machine, Output};
 
@@ -65,7 +67,7 @@ const VARIABLES: [(&str, &str); 9] = [
     // `.pyc` files would be lost at the end of the run, and each would use up a host file descriptor until then.
     ("PYTHONDONTWRITEBYTECODE", "1"),
     ("PYTHONUNBUFFERED", "1"),
-    // Otherwise OpenSSL and its forks would get random numbers from the instructions `rdrand` and `rdseed`.
+    // Older versions of OpenSSL have `cpuid` and `rdrand` in functions that the simulator cannot find.
     ("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000"),
     ("ANTITHESIS_SDK_LOCAL_OUTPUT", ASSERTIONS),
     ("ANTITHESIS_OUTPUT_DIR", "/dev/antithesis"),
@@ -109,6 +111,8 @@ pub struct Kernel {
     /// The segments of `shmget(2)`, by their ids.
     pub segments: BTreeMap<i32, Segment>,
     pub outputs: [Rc<Lines>; Output::ALL.len()],
+    /// Set while a process that crashes is saved for a debugger.
+    pub core_folder: Option<PathBuf>,
 }
 
 pub struct Segment {
@@ -159,6 +163,7 @@ impl Kernel {
             mapped_paths: BTreeMap::new(),
             mapped_files: BTreeMap::new(),
             segments: BTreeMap::new(),
+            core_folder: None,
         };
         kernel.clock.follow(&*kernel.machine);
         match kernel.start_first_process(command) {
@@ -221,10 +226,22 @@ impl Kernel {
         self.process_mut().threads.get_mut(&tid).expect("the current thread lives")
     }
 
+    /// Gives access to the real process of the current thread, and to its code.
+    pub fn with_code<R>(&mut self, act: impl FnOnce(&Tracee, &mut Code, &mut Thread) -> R) -> R {
+        let tid = self.tid;
+        let Process { image, threads, .. } = self.process_mut();
+        act(&image.tracee, &mut image.code.borrow_mut(), threads.get_mut(&tid).expect("the current thread lives"))
+    }
+
+    /// Whether anything on the machine could end a loop of the current thread.
+    pub fn can_interrupt(&self) -> bool {
+        self.processes.len() > 1 || self.process().threads.len() > 1 || !self.process().timers.is_empty()
+    }
+
     /// Identifies the current thread or, in a Go program, the current goroutine. Go keeps the address of the goroutine
     /// in the register R14 (`cmd/compile/abi-internal.md` in Go's source).
     pub fn thread_or_goroutine(&self) -> u64 {
-        let goroutine = if self.process().image.tracee.is_go() { self.thread().registers.r14 } else { 0 };
+        let goroutine = if self.process().image.code.borrow().is_go() { self.thread().registers.r14 } else { 0 };
         let task = if goroutine == 0 { self.tid } else { self.pid };
         (task as u64) << 48 ^ goroutine
     }
@@ -265,6 +282,10 @@ impl Kernel {
     /// Returns a random number less than `bound`.
     pub fn draw(&mut self, bound: usize) -> usize {
         (self.random.next_u64() % bound as u64) as usize
+    }
+
+    pub fn draw_word(&mut self) -> u64 {
+        self.random.next_u64()
     }
 
     pub fn draw_bytes(&mut self, len: usize) -> Vec<u8> {

@@ -1,5 +1,10 @@
 //! The state of a process.
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+};
 
 use super::{
     pending::{Pending, SIGNAL_MAX, SigInfo, SignalSet},
@@ -9,6 +14,7 @@ use crate::{
     Exit,
     linux::{
         abi::{Pid, bits_if},
+        code::Code,
         files::{Descriptors, Object, Timer},
         fs::{Credentials, Inode},
         tracee::Tracee,
@@ -27,6 +33,8 @@ pub struct Process {
     pub pending: Pending,
     /// A signal that will kill the process the next time it is scheduled.
     pub fatal_signal: Option<i32>,
+    /// The thread to which that signal was sent.
+    pub fatal_thread: Option<Pid>,
     pub is_stopped: bool,
     /// A stop or a continuation that the parent has not yet waited for.
     pub change: Option<Change>,
@@ -57,6 +65,10 @@ pub struct Identity {
 /// The program that a process runs. `execve` replaces it by a new real process.
 pub struct Image {
     pub tracee: Tracee,
+    /// Processes that share their memory also share this.
+    pub code: Rc<RefCell<Code>>,
+    /// The number of turns for which the host still traps `cpuid`. It is `None` until the process starts a thread.
+    pub cpuid_turns: Option<u32>,
     pub inode: Arc<Inode>,
     pub path: Vec<u8>,
     /// Whether the process loaded this program with `execve`, rather than inheriting it through `fork`.
@@ -148,6 +160,7 @@ impl Process {
             timers: BTreeMap::new(),
             pending: Pending::default(),
             fatal_signal: None,
+            fatal_thread: None,
             is_stopped: false,
             change: None,
             exit_signal: libc::SIGCHLD,

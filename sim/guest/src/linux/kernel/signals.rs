@@ -75,6 +75,7 @@ impl Kernel {
             Effect::Stop => return self.set_stopped(pid, Change::Stopped(signal)),
             Effect::Terminate if !process.is_stopped || signal == libc::SIGKILL => {
                 process.fatal_signal.get_or_insert(signal);
+                process.fatal_thread = process.fatal_thread.or(tid);
                 self.futexes.wake_process(pid);
             }
             Effect::Terminate | Effect::Handle => {}

@@ -8,6 +8,7 @@ use super::{
 use crate::linux::{
     abi::{Address, Answer, Fd, Halt, Pid},
     clock::{ClockKind, Deadline},
+    code::loops::Watch,
     files::File,
     tracee::{Registers, Tid},
     wait::Wakeup,
@@ -22,6 +23,9 @@ pub struct Thread {
     pub call: Option<Call>,
     /// The scheduler does not run the thread before this time.
     pub held_until_ns: u64,
+    /// Set while the thread waits in a loop, which only a change of this memory or a signal can end.
+    pub watch: Option<Watch>,
+    pub split_update: Option<SplitUpdate>,
     pub name: Vec<u8>,
     /// When the thread exits, a zero is written to this address and its futex is woken (see `set_tid_address(2)`).
     pub clear_tid: Address,
@@ -32,6 +36,13 @@ pub struct Thread {
     /// The thread's own mask, while a call such as `ppoll(2)` has replaced it.
     pub saved_blocked: Option<SignalSet>,
     pub alt_stack: AltStack,
+}
+
+/// What the instruction at `at` has read from `address`, before its thread was held back ahead of the write.
+pub struct SplitUpdate {
+    pub at: u64,
+    pub address: u64,
+    pub bytes: Vec<u8>,
 }
 
 /// The stack for signal handlers. Its size is 0 if there is none. See `sigaltstack(2)`.
@@ -98,6 +109,8 @@ impl Thread {
             registers,
             call: None,
             held_until_ns: 0,
+            watch: None,
+            split_update: None,
             name,
             clear_tid: Address::NULL,
             robust_list: Address::NULL,

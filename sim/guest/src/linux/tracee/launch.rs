@@ -9,9 +9,9 @@ use std::{
 
 use super::{
     Tracee,
-    go::Preemption,
     loader::LOADER_FD,
     ptrace::Registers,
+    tick_timer,
     vdso::{self, Vdso},
 };
 use crate::{
@@ -27,6 +27,8 @@ const UNTRACED: [i64; 6] =
 /// the process's stack, which must be the same in every run.
 const PROGRAM_FD: i32 = 0;
 const VDSO_FD: i32 = 1;
+/// The room that a signal frame needs. It is what Linux reports for a CPU with AVX-512.
+const SIGNAL_STACK_BYTES_MIN: u64 = 3_632;
 
 /// An ELF program, and all that it gets from the kernel when it starts.
 pub struct Program<'a> {
@@ -41,6 +43,8 @@ pub struct Program<'a> {
     pub stack_bytes: u64,
     /// The value of `AT_RANDOM` in `getauxval(3)`.
     pub random: &'a [u8],
+    /// The value of `AT_HWCAP`.
+    pub capabilities: u32,
 }
 
 /// # Errors
@@ -84,7 +88,7 @@ impl Tracee {
         const CODE_64: u64 = 0x33;
         let pid = execute(program, &vdso)?;
         control.add_process(pid, program.pid);
-        let mut tracee = Tracee { pid, control, vdso, preemption: None, auxiliary_vector: Vec::new() };
+        let mut tracee = Tracee { pid, control, vdso, auxiliary_vector: Vec::new() };
         tracee.wait(pid)?;
         tracee.first_thread().set_options();
         let registers = tracee.first_thread().registers();
@@ -96,12 +100,17 @@ impl Tracee {
             other => other?,
         };
         tracee.auxiliary_vector = tracee.rewrite_auxiliary_vector(registers.rsp, program)?;
-        tracee.preemption = Preemption::install(&tracee, program.file);
         Ok((tracee, registers))
     }
 
     pub fn limit_stack(&self, bytes: u64) {
         set_limit(self.pid, libc::RLIMIT_STACK as _, bytes);
+    }
+
+    /// Returns the address of the program's first instruction, at which its dynamic loader will start it.
+    pub fn entry_point(&self) -> u64 {
+        let pairs = self.auxiliary_vector.chunks(16).map(bytemuck::pod_read_unaligned::<[u64; 2]>);
+        pairs.filter(|[key, _]| *key == libc::AT_ENTRY).map(|[_, value]| value).next_back().unwrap_or(0)
     }
 
     fn word(&self, address: u64) -> u64 {
@@ -129,7 +138,7 @@ impl Tracee {
     }
 
     /// Rewrites the auxiliary vector on the new process's stack with the simulated vDSO address, user and group ids,
-    /// and `AT_RANDOM` bytes. Returns the new vector.
+    /// features of the CPU, and `AT_RANDOM` bytes. Returns the new vector.
     fn rewrite_auxiliary_vector(&self, stack: u64, program: &Program<'_>) -> Answer<Vec<u8>> {
         // The stack holds the number of arguments, the arguments, a zero, the variables, a zero, and then the pairs of
         // the vector up to `AT_NULL`.
@@ -141,6 +150,9 @@ impl Tracee {
                 libc::AT_SYSINFO_EHDR => vdso::BASE,
                 libc::AT_UID | libc::AT_EUID => program.uid.into(),
                 libc::AT_GID | libc::AT_EGID => program.gid.into(),
+                libc::AT_HWCAP => program.capabilities.into(),
+                libc::AT_HWCAP2 => 0,
+                libc::AT_MINSIGSTKSZ => SIGNAL_STACK_BYTES_MIN,
                 libc::AT_EXECFN => self.word(stack + 8),
                 _ => self.word(pair + 8),
             };
@@ -259,6 +271,8 @@ fn isolate() -> io::Result<()> {
         check(libc::personality(libc::ADDR_NO_RANDOMIZE as _).into())?;
         let none: libc::sigset_t = mem::zeroed();
         libc::sigprocmask(libc::SIG_SETMASK, &raw const none, ptr::null_mut());
+        // The timer survives `execve`. Its signal cannot come earlier, because a tick is far longer than a start.
+        check(libc::syscall(libc::SYS_setitimer, libc::ITIMER_PROF, &tick_timer(), 0_usize))?;
         check(libc::prctl(libc::PR_SET_TSC, libc::PR_TSC_SIGSEGV).into())?;
         check(libc::syscall(libc::SYS_ptrace, 0, 0, 0, 0)) // Request 0 is `PTRACE_TRACEME`.
     }

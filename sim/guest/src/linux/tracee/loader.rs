@@ -69,10 +69,7 @@ impl LoaderName {
 
     /// Puts the true name back into the memory of a process that has started from such a copy.
     pub fn restore(&self, tracee: &Tracee) {
-        let words = tracee.auxiliary_vector.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
-        let words = Vec::from_iter(words);
-        let entry = words.chunks(2).find(|pair| pair[0] == libc::AT_ENTRY).map_or(0, |pair| pair[1]);
-        let addresses = (entry.wrapping_add(self.distance)..).step_by(8);
+        let addresses = (tracee.entry_point().wrapping_add(self.distance)..).step_by(8);
         for (address, word) in addresses.zip(self.bytes[..PATH_OF_FD.len()].as_chunks().0) {
             tracee.first_thread().patch(address, *word);
         }

@@ -35,6 +35,14 @@ impl Mapping {
         Some(Mapping { range: hex(start)?..hex(end)?, permissions, offset, inode, name })
     }
 
+    pub fn is_readable(&self) -> bool {
+        self.permissions.contains('r')
+    }
+
+    pub fn is_executable(&self) -> bool {
+        self.permissions.contains('x')
+    }
+
     pub fn is_writable(&self) -> bool {
         self.permissions.contains('w')
     }

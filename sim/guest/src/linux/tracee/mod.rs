@@ -2,25 +2,27 @@
 //!
 //! The real process has only memory and registers. It has no descriptors and no signal handlers, and the simulator is
 //! its parent. It leads a process group of its own, so a wait for that group reports its threads and nothing else.
-mod go;
 mod launch;
 mod loader;
 mod maps;
 mod ptrace;
 mod vdso;
 
-use std::{ffi::c_void, fs, io, os::fd::AsRawFd, process, rc::Rc};
+use std::{ffi::c_void, fs, io, ops::Range, os::fd::AsRawFd, process, rc::Rc, time::Duration};
 
 use self::ptrace::with_arguments;
 pub use self::{
     launch::{Program, check_host, prepare_host},
     loader::LoaderName,
     maps::Mapping,
-    ptrace::{Registers, Tid, arguments},
-    vdso::{READS_MAX, Vdso},
+    ptrace::{Registers, Tid, VECTOR_BYTES, arguments},
+    vdso::{PAGE, READS_MAX, ROUNDS, SAVED, Vdso, is_in_vdso},
 };
 use super::abi::{Address, Answer, Errno, Pid};
 use crate::{Control, Error};
+
+/// The CPU time of a process between two [`Stop::Tick`]s.
+pub const TICK: Duration = Duration::from_millis(100);
 
 /// The reason why a resumed thread has stopped again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +31,8 @@ pub enum Stop {
     Call,
     /// An instruction has trapped, for example with a segmentation fault.
     Trap { signal: i32, code: i32, address: u64 },
-    /// The thread has run for long enough, and other threads get their turn.
-    Preempted,
+    /// The host's timer has interrupted the thread, at an instruction that differs from run to run.
+    Tick,
 }
 
 /// What a new thread shares with the thread that has created it.
@@ -46,7 +48,6 @@ pub struct Tracee {
     pid: i32,
     control: Control,
     vdso: Rc<Vdso>,
-    preemption: Option<go::Preemption>,
     /// The auxiliary vector with which the program has started (see `getauxval(3)`).
     pub auxiliary_vector: Vec<u8>,
 }
@@ -56,27 +57,37 @@ impl Tracee {
         Tid(self.pid)
     }
 
-    pub fn is_go(&self) -> bool {
-        self.preemption.is_some()
-    }
-
     /// Lets a thread run from these registers until it stops again, and updates them.
     pub fn run(&self, thread: Tid, registers: &mut Registers) -> Result<Stop, Error> {
+        self.run_with(thread, registers, Tid::resume)
+    }
+
+    /// Executes one instruction, which must not be a system call. Returns false if it has trapped.
+    pub fn step(&self, thread: Tid, registers: &mut Registers) -> Result<bool, Error> {
+        loop {
+            match self.run_with(thread, registers, Tid::step)? {
+                Stop::Tick => {}
+                stop => return Ok(matches!(stop, Stop::Trap { signal: libc::SIGTRAP, code: libc::TRAP_TRACE, .. })),
+            }
+        }
+    }
+
+    fn run_with(&self, thread: Tid, registers: &mut Registers, request: fn(Tid) -> bool) -> Result<Stop, Error> {
         thread.set_registers(registers);
         // If the process is killed, the host reports its first thread only after all the others.
         let awaited = if thread == self.first_thread() { -self.pid } else { thread.0 };
-        let stop = self.resume(thread, awaited)?;
+        let stop = self.resume(thread, awaited, request)?;
         *registers = thread.registers();
-        let is_preempted = self.preemption.is_some_and(|preemption| preemption.rewind(registers));
-        Ok(if is_preempted { Stop::Preempted } else { stop })
+        Ok(stop)
     }
 
-    /// Resumes a thread until its next call or trap. Signals that other processes of the host send are dropped.
-    fn resume(&self, thread: Tid, awaited: i32) -> Result<Stop, Error> {
-        while thread.resume() {
+    /// Resumes a thread until its next stop. Signals that other processes of the host send are dropped.
+    fn resume(&self, thread: Tid, awaited: i32, request: fn(Tid) -> bool) -> Result<Stop, Error> {
+        while request(thread) {
             let status = self.wait(awaited)?;
             match status >> 16 {
                 libc::PTRACE_EVENT_SECCOMP => return Ok(Stop::Call),
+                0 if libc::WSTOPSIG(status) == libc::SIGPROF => return Ok(Stop::Tick),
                 0 => {
                     if let (code @ 1.., address) = thread.signal_cause() {
                         return Ok(Stop::Trap { signal: libc::WSTOPSIG(status), code, address });
@@ -113,7 +124,11 @@ impl Tracee {
 
     fn run_stub(&self, thread: Tid, stub: u64, number: i64, args: [u64; 6]) -> Answer {
         thread.set_registers(&Registers { rip: stub, rax: number as u64, ..with_arguments(&thread.registers(), args) });
-        if !matches!(self.resume(thread, thread.0)?, Stop::Trap { signal: libc::SIGTRAP, .. }) {
+        let mut stop = Stop::Tick;
+        while stop == Stop::Tick {
+            stop = self.resume(thread, thread.0, Tid::resume)?;
+        }
+        if !matches!(stop, Stop::Trap { signal: libc::SIGTRAP, .. }) {
             return Err(Error::Lost("it has unmapped the simulator's code from its memory".into()).into());
         }
         match thread.registers().rax as i64 {
@@ -162,13 +177,22 @@ impl Tracee {
         // SAFETY: the call touches no memory.
         unsafe { libc::setpgid(real, real) };
         self.control.add_process(real, pid);
-        Ok(Tracee {
+        let child = Tracee {
             pid: real,
             control: self.control.clone(),
             vdso: self.vdso.clone(),
-            preemption: self.preemption,
             auxiliary_vector: self.auxiliary_vector.clone(),
-        })
+        };
+        self.vdso.set_scratch(bytemuck::bytes_of(&tick_timer()));
+        let started =
+            child.inject(Tid(real), libc::SYS_setitimer, [libc::ITIMER_PROF as u64, vdso::SCRATCH, 0, 0, 0, 0]);
+        started.and(Ok(child))
+    }
+
+    /// Makes `cpuid` trap in this thread and in those that it starts, or stops that. Many hosts cannot do this.
+    pub fn trap_cpuid(&self, thread: Tid, traps: bool) -> bool {
+        const ARCH_SET_CPUID: u64 = 0x1012;
+        self.inject(thread, libc::SYS_arch_prctl, [ARCH_SET_CPUID, u64::from(!traps), 0, 0, 0, 0]).is_ok()
     }
 
     fn clone_thread(&self, parent: Tid, sharing: Sharing) -> Answer<Tid> {
@@ -196,6 +220,24 @@ impl Tracee {
         unsafe { libc::process_vm_readv(self.pid, &raw const own, 1, &raw const theirs, 1, 0) }.max(0) as usize
     }
 
+    /// Returns as many bytes of this range as can be read.
+    pub fn read_range(&self, range: &Range<u64>) -> Vec<u8> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let len = self.read(Address(range.start), &mut bytes);
+        bytes.truncate(len);
+        bytes
+    }
+
+    /// Writes to the process's memory through a stopped thread, even if that memory is read-only.
+    pub fn patch(&self, thread: Tid, address: u64, bytes: &[u8]) {
+        let start = address - address % 8;
+        let mut words = self.read_range(&(start..(address + bytes.len() as u64).next_multiple_of(8)));
+        if let Some(part) = words.get_mut((address - start) as usize..).and_then(|rest| rest.get_mut(..bytes.len())) {
+            part.copy_from_slice(bytes);
+            (start..).step_by(8).zip(words.as_chunks().0).for_each(|(address, word)| thread.patch(address, *word));
+        }
+    }
+
     /// Writes to the process's memory, and returns whether all bytes could be written.
     pub fn write(&self, address: Address, bytes: &[u8]) -> bool {
         let own = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
@@ -221,6 +263,11 @@ impl Drop for Tracee {
     fn drop(&mut self) {
         self.control.kill_process(self.pid);
     }
+}
+
+/// Returns the `struct itimerval` that makes a process stop after each [`TICK`].
+fn tick_timer() -> [i64; 4] {
+    [0, TICK.as_micros() as i64, 0, TICK.as_micros() as i64]
 }
 
 fn killed() -> Error {

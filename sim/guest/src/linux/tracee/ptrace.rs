@@ -10,6 +10,11 @@ pub type Registers = libc::user_regs_struct;
 
 /// The register set of the floating-point and vector units, in the format of the instruction `xsave`.
 const NT_X86_XSTATE: u64 = 0x202;
+/// The part of that register set that a guest can see, including AVX-512. It is the same on every CPU, so that the layout
+/// of stacks does not depend on the host.
+pub const VECTOR_BYTES: usize = 2_696;
+/// The flag with which the CPU ignores a hardware breakpoint once. The kernel sets it at such a breakpoint.
+const RESUME_FLAG: u64 = 1 << 16;
 /// Room for that register set on any CPU.
 const XSTATE_BYTES_MAX: usize = 16 << 10;
 
@@ -34,12 +39,29 @@ impl Tid {
         unsafe { self.request(libc::PTRACE_CONT, 0, ptr::null_mut()) }
     }
 
+    /// Like [`Tid::resume`], but the thread stops again after one instruction.
+    pub fn step(self) -> bool {
+        // SAFETY: the data of this request is a number.
+        unsafe { self.request(libc::PTRACE_SINGLESTEP, 0, ptr::null_mut()) }
+    }
+
+    /// Sets or clears a hardware breakpoint, which stops the thread before it executes the instruction at this address.
+    pub fn set_breakpoint(self, address: Option<u64>) -> bool {
+        let set = |number: usize, value: u64| {
+            let offset = mem::offset_of!(libc::user, u_debugreg) + 8 * number;
+            // SAFETY: the data of this request is a number.
+            unsafe { self.request(libc::PTRACE_POKEUSER, offset as u64, value as _) }
+        };
+        // The register 0 has the address, and the lowest bit of the register 7 enables it.
+        address.is_none_or(|address| set(0, address)) && set(7, address.is_some().into())
+    }
+
     pub fn registers(self) -> Registers {
         // SAFETY: the registers are integers, and the request fills in this type.
         unsafe {
             let mut registers: Registers = mem::zeroed();
             self.request(libc::PTRACE_GETREGS, 0, (&raw mut registers).cast());
-            registers
+            Registers { eflags: registers.eflags & !RESUME_FLAG, ..registers }
         }
     }
 

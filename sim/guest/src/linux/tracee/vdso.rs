@@ -5,7 +5,7 @@
 //! makes a process perform real system calls. The second page has the time.
 //!
 //! ```text
-//! | BASE: a shared object, one page | DATA: time, wall offset, reads left, selects left, SCRATCH |
+//! | BASE: a shared object, one page | DATA: time, wall offset, reads left, ROUNDS, SAVED, SCRATCH |
 //! ```
 use std::{
     arch::global_asm,
@@ -22,16 +22,16 @@ use crate::linux::{
 pub const PAGE: u64 = 4096;
 pub const BASE: u64 = 0x7e00_0000_0000;
 pub const DATA: u64 = BASE + PAGE;
-/// The address of a counter: how many more calls of the functions in `go.rs` the thread may make before it is
-/// preempted.
-pub const SPINS: u64 = DATA + 24;
+/// The address of a counter: how many more times the thread may pass a yield point before it is preempted.
+pub const ROUNDS: u64 = DATA + 24;
+/// The address at which the code of a yield point saves a register.
+pub const SAVED: u64 = DATA + 32;
 /// The address of a buffer for the arguments of real system calls.
-pub const SCRATCH: u64 = DATA + 32;
+pub const SCRATCH: u64 = DATA + 40;
 const SCRATCH_BYTES: usize = 256;
 /// After this many reads of the clock, the next one is a system call, so that a thread that spins on the clock lets
 /// others run.
 pub const READS_MAX: u64 = 64;
-const SPINS_MAX: u64 = 1_000;
 
 /// The offset of the code in the first page. Each function has [`SLOT`] bytes.
 const CODE: u64 = 0x400;
@@ -152,6 +152,10 @@ unsafe extern "C" {
     safe static detcd_guest_vdso: [u8; CODE_BYTES];
 }
 
+pub fn is_in_vdso(address: u64) -> bool {
+    (BASE..DATA).contains(&address)
+}
+
 /// The simulator's side of the pages.
 pub struct Vdso {
     pub(super) file: fs::File,
@@ -171,10 +175,21 @@ impl Vdso {
         if data == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(Vdso { file, data: data.cast() }) }
     }
 
-    /// Writes the time to the shared page, and resets the budgets of clock reads and of spins for the next thread.
+    /// Writes the time to the shared page, and resets the budget of clock reads.
     pub fn set_clock(&self, clock: &Clock) {
         // SAFETY: the page is mapped.
-        unsafe { self.data.write_volatile([clock.now_ns, clock.wall_offset_ns, READS_MAX, SPINS_MAX]) };
+        unsafe { self.data.cast::<[u64; 3]>().write_volatile([clock.now_ns, clock.wall_offset_ns, READS_MAX]) };
+    }
+
+    pub fn set_rounds(&self, rounds: u64) {
+        assert!(rounds > 0, "a yield point traps when the count becomes 0");
+        // SAFETY: the page is mapped.
+        unsafe { self.data.byte_add((ROUNDS - DATA) as usize).cast::<u64>().write_volatile(rounds) };
+    }
+
+    pub fn rounds(&self) -> u64 {
+        // SAFETY: the page is mapped.
+        unsafe { self.data.read_volatile()[3] }
     }
 
     /// Returns the monotonic time, which each read by the guest has advanced.

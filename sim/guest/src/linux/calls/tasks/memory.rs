@@ -6,6 +6,7 @@ use std::{os::unix::fs::MetadataExt, sync::Arc};
 
 use crate::linux::{
     abi::{Address, Answer, Errno, Fd, Flags, ensure},
+    code::{Binary, Module},
     fs::{Device, Kind, SyncScope},
     kernel::Kernel,
     tracee::Mapping,
@@ -45,7 +46,19 @@ pub fn mmap(
     let tracee = &kernel.process().image.tracee;
     match &file.inode.kind {
         Kind::Regular(contents) => {
-            tracee.map(kernel.thread().real, &*contents.real()?, file.is_writable(), args(flags.0))
+            let real = contents.real()?;
+            let start = tracee.map(kernel.thread().real, &real, file.is_writable(), args(flags.0))?;
+            if protection.has(libc::PROT_EXEC) && !flags.has(libc::MAP_SHARED) {
+                let module = Module {
+                    range: start as u64..start as u64 + len as u64,
+                    offset: offset as u64,
+                    binary: Binary::of(&real),
+                    file: real,
+                    path: String::from_utf8_lossy(&file.path).into(),
+                };
+                kernel.with_code(|tracee, code, thread| code.add_module(tracee, thread.real, module))?;
+            }
+            Ok(start)
         }
         Kind::Device(Device::Zero) => {
             tracee.inject(kernel.thread().real, libc::SYS_mmap, args(flags.0 | libc::MAP_ANONYMOUS))

@@ -103,9 +103,10 @@ pub fn text(kernel: &Kernel, path: &str) -> Option<String> {
 
 fn core(number: u64) -> String {
     format!(
-        "processor\t: {number}\nvendor_id\t: Simulated\nmodel name\t: Simulated CPU\ncpu MHz\t\t: 1000.000\n\
+        "processor\t: {number}\nvendor_id\t: GenuineIntel\nmodel name\t: Simulated CPU\ncpu MHz\t\t: 1000.000\n\
          physical id\t: 0\nsiblings\t: {CORES}\ncore id\t\t: {number}\ncpu cores\t: {CORES}\n\
-         flags\t\t: fpu tsc cx8 cmov mmx fxsr sse sse2 lm ssse3 sse4_1 sse4_2 popcnt\n\n"
+         flags\t\t: {}\n\n",
+        crate::linux::code::cpu::features()
     )
 }
 

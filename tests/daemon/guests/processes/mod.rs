@@ -1,4 +1,8 @@
 //! A fault with the field `process` hits one process of a program.
+mod build;
+mod debugging;
+mod threads;
+
 use std::collections::BTreeSet;
 
 use super::{CHECK, Report, Scenario, fault, shell};

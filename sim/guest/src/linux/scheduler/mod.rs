@@ -1,22 +1,31 @@
 //! Runs one thread of a machine at a time, from one system call to the next. The seed chooses the thread.
 //!
+//! `turn` runs the chosen thread. `long_turn` and `spinners` deal with a thread that makes no call for a long time, and
+//! `switches` interrupts threads between their calls. `invariants` checks the kernel after each step.
+//!
 //! Invariants:
 //! - Between two polls every thread is stopped: at a call, at a trap, or before its first instruction.
 //! - A step takes simulated time. The next one waits until the simulator's clock has caught up, so the rest of the
 //!   simulation runs in between.
+mod invariants;
+mod long_turn;
+mod spinners;
+mod switches;
+mod turn;
+
 use std::{
     task::{Context, Poll},
     time::Duration,
 };
 
+use self::{spinners::Spinners, turn::End};
 use super::{
-    abi::{Address, Errno, Halt, Pid, Refused},
+    abi::{Errno, Halt, Pid, Refused},
     calls,
     clock::{ClockKind, Deadline, STEP_NS},
-    kernel::{Call, INIT, Kernel, OnSignal, Process, SigInfo, Thread},
-    tracee::{READS_MAX, Registers, Stop},
+    kernel::{INIT, Kernel, OnSignal, Process, SigInfo, Thread},
 };
-use crate::{Error, Exit};
+use crate::{Error, Exit, Options};
 
 /// On average, the scheduler chooses a thread anew once in this many steps, even if the current thread could continue.
 const STEPS_PER_SWITCH: usize = 16;
@@ -25,25 +34,65 @@ const STARTS_PER_BUSY: usize = 4;
 /// On a busy machine, a thread is delayed once in this many steps, for up to `HOLD_NS_MAX`.
 const STEPS_PER_HOLD: usize = 2_000;
 const HOLD_NS_MAX: usize = 20_000_000;
-/// The simulated CPU time that is charged to a thread when it is preempted.
-const TIME_SLICE_NS: u64 = 100_000;
+/// One in this many boots also switches threads between their system calls.
+const STARTS_PER_SWITCHING: usize = 2;
+/// All processes are checked once in this many turns.
+const TURNS_PER_CHECK: u64 = 256;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 
 pub struct Scheduler {
     kernel: Kernel,
+    options: Options,
     is_busy: bool,
+    is_switching: bool,
+    spinners: Spinners,
+    turns: u64,
+    /// Whether the current thread was preempted, so that it has no claim to the next turn.
+    is_preempted: bool,
+    has_saved_cores: bool,
+}
+
+/// A guest that is killed, or that sleeps until the end of the run, is still as it was at the moment for a debugger.
+impl Drop for Scheduler {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.save_cores();
+        }
+    }
 }
 
 impl Scheduler {
-    pub fn new(mut kernel: Kernel) -> Scheduler {
-        Scheduler { is_busy: kernel.draw(STARTS_PER_BUSY) == 0, kernel }
+    pub fn new(mut kernel: Kernel, options: Options) -> Scheduler {
+        Scheduler {
+            is_busy: kernel.draw(STARTS_PER_BUSY) == 0,
+            is_switching: kernel.draw(STARTS_PER_SWITCHING) == 0 && options.switches_threads,
+            kernel,
+            options,
+            spinners: Spinners::default(),
+            turns: 0,
+            is_preempted: false,
+            has_saved_cores: false,
+        }
     }
 
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Exit, Error>> {
-        let Some(ending) = self.advance(cx).map(|()| self.kernel.exit).transpose() else { return Poll::Pending };
+        self.save_cores();
+        let advanced = self.advance(cx);
+        if let Some(folder) = self.kernel.core_folder.take().filter(|_| matches!(advanced, Err(Error::Hangs(_)))) {
+            self.kernel.save_cores(&folder);
+        }
+        let Some(ending) = advanced.map(|()| self.kernel.exit).transpose() else { return Poll::Pending };
+        invariants::check_all(&self.kernel);
         self.kernel.outputs.iter().for_each(|lines| lines.flush());
         Poll::Ready(ending)
+    }
+
+    fn save_cores(&mut self) {
+        if let Some(folder) = self.kernel.machine.core_folder().filter(|_| !self.has_saved_cores) {
+            self.has_saved_cores = true;
+            self.kernel.save_cores(&folder);
+        }
     }
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
@@ -60,11 +109,16 @@ impl Scheduler {
             self.kernel.network.refresh(cx.waker());
             self.kernel.expire_timers();
             if !self.choose() {
+                self.spinners.survey(&self.kernel, &self.options);
                 self.wake_at_deadline(cx);
                 return Ok(());
             }
+            let before_ns = self.kernel.clock.now_ns;
             self.step()?;
+            assert!(self.kernel.clock.now_ns >= before_ns, "the monotonic clock never goes back");
+            invariants::check_current(&self.kernel);
         }
+        self.spinners.survey(&self.kernel, &self.options);
         self.kernel.machine.wake_after(Duration::from_nanos(self.kernel.clock.now_ns - machine_ns), cx.waker());
         Ok(())
     }
@@ -77,6 +131,7 @@ impl Scheduler {
             ns if ns > clock.now_ns => Some(Deadline { clock: ClockKind::Monotonic, ns }),
             _ => thread.wait()?.deadline,
         });
+        let deadlines = deadlines.chain(self.spinners.deadlines(&self.kernel, &self.options));
         let deadlines =
             deadlines.chain(self.kernel.timer_deadlines()).filter(|deadline| deadline.clock != ClockKind::Cpu);
         if let Some(left_ns) = deadlines.map(|deadline| clock.left_ns(deadline, 0)).min() {
@@ -93,6 +148,8 @@ impl Scheduler {
                 || wait.deadline.is_some_and(|deadline| clock.left_ns(deadline, process.cpu_ns) == 0)
                 || (wait.on_signal != OnSignal::Finish && has_signal())
         });
+        let can_go_on = can_go_on
+            && thread.watch.as_ref().is_none_or(|watch| has_signal() || watch.has_changed(&process.image.tracee));
         process.fatal_signal.is_some() || (can_go_on && !process.is_stopped && thread.held_until_ns <= clock.now_ns)
     }
 
@@ -100,7 +157,7 @@ impl Scheduler {
     fn choose(&mut self) -> bool {
         let may_go_on =
             self.kernel.has_thread() && self.is_ready(self.kernel.process(), self.kernel.tid, self.kernel.thread());
-        if may_go_on && self.kernel.draw(STEPS_PER_SWITCH) > 0 {
+        if !std::mem::take(&mut self.is_preempted) && may_go_on && self.kernel.draw(STEPS_PER_SWITCH) > 0 {
             return true;
         }
         let mut ready = Vec::new();
@@ -124,6 +181,9 @@ impl Scheduler {
             return Ok(());
         }
         let kernel = &mut self.kernel;
+        if kernel.has_thread() {
+            self.spinners.wake(kernel);
+        }
         while let Some(info) = kernel.next_handled_signal() {
             kernel.enter_handler(info);
         }
@@ -142,6 +202,7 @@ impl Scheduler {
         let kernel = &mut self.kernel;
         if !kernel.has_waited() {
             kernel.call().began_ns = kernel.clock.now_ns;
+            self.spinners.has_called(kernel);
         }
         let mut request = calls::Request::of(kernel);
         let answer = request.answer(kernel);
@@ -152,7 +213,7 @@ impl Scheduler {
             Err(Errno(number) | Refused(number)) => -i64::from(number),
             Err(Halt::Broken(error)) => return Err(*error),
             Err(Halt::Wait) => {
-                let on_signal = kernel.thread().wait().expect("the call waits").on_signal;
+                let on_signal = kernel.thread().wait().expect("a call that blocks has a wait").on_signal;
                 let signal = if on_signal == OnSignal::Finish { None } else { kernel.next_handled_signal() };
                 let Some(info) = signal else { return Ok(false) };
                 let restarts =
@@ -185,45 +246,19 @@ impl Scheduler {
         Ok(true)
     }
 
-    /// Runs the current thread until its next call or trap. Each time that it reads the clock, the clock advances.
+    /// Gives the current thread its turn.
     fn run(&mut self) -> Result<(), Error> {
-        // Limit the emulated `rdtsc` instructions like other clock reads, so that a thread that spins on them lets
-        // others run.
-        for _ in 0..READS_MAX {
-            let kernel = &mut self.kernel;
-            let tid = kernel.tid;
-            kernel.vdso.set_clock(&kernel.clock);
-            let Process { image, threads, .. } = kernel.process_mut();
-            let thread = threads.get_mut(&tid).expect("the current thread lives");
-            let stop = image.tracee.run(thread.real, &mut thread.registers)?;
-            thread.call = (stop == Stop::Call).then(Call::default);
-            kernel.spend(kernel.vdso.now_ns().saturating_sub(kernel.clock.now_ns));
-            match stop {
-                Stop::Call => {}
-                Stop::Preempted => kernel.spend(TIME_SLICE_NS),
-                Stop::Trap { signal, code, address } => {
-                    kernel.spend(STEP_NS);
-                    if signal == libc::SIGSEGV && code == libc::SI_KERNEL && emulate_rdtsc(kernel) {
-                        continue;
-                    }
-                    kernel.force_signal(SigInfo { signal, code, source: bytemuck::cast(address), value: 0 });
-                }
-            }
-            break;
+        let kernel = &mut self.kernel;
+        self.turns += 1;
+        if self.turns.is_multiple_of(TURNS_PER_CHECK) {
+            invariants::check_all(kernel);
         }
-        Ok(())
+        if self.is_switching {
+            switches::renew(kernel, self.turns);
+        }
+        let rounds = self.spinners.rounds(kernel);
+        let end = turn::run(kernel, &self.options, rounds)?;
+        self.is_preempted = end != End::Stopped;
+        if self.is_preempted { self.spinners.preempted(kernel, end, rounds, &self.options) } else { Ok(()) }
     }
-}
-
-/// Emulates the instructions that read the CPU's time-stamp counter, which trap. The simulated counter counts
-/// nanoseconds. Returns false if the trap came from any other instruction.
-fn emulate_rdtsc(kernel: &mut Kernel) -> bool {
-    let now_ns = kernel.clock.now_ns;
-    let registers = Registers { rax: now_ns & 0xffff_ffff, rdx: now_ns >> 32, ..kernel.thread().registers };
-    kernel.thread_mut().registers = match kernel.get::<[u8; 3]>(Address(registers.rip)) {
-        Ok([0x0f, 0x31, _]) => Registers { rip: registers.rip + 2, ..registers },
-        Ok([0x0f, 0x01, 0xf9]) => Registers { rip: registers.rip + 3, rcx: 0, ..registers },
-        _ => return false,
-    };
-    true
 }

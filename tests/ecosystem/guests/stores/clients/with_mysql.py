@@ -1,12 +1,14 @@
-"""Keeps one row for each number in MariaDB."""
+"""Keeps one row for each number in MySQL or MariaDB. The argument is the server's host name."""
+
+import sys
 
 import history
 import pymysql  # type: ignore[import-untyped]
 
 
-class Mariadb:
+class Mysql:
     def __init__(self) -> None:
-        server = pymysql.connect(host="mariadb", user="root", autocommit=True, connect_timeout=1, read_timeout=1)
+        server = pymysql.connect(host=sys.argv[1], user="root", autocommit=True, connect_timeout=1, read_timeout=1)
         self.cursor = server.cursor()
         self.cursor.execute("CREATE DATABASE IF NOT EXISTS shop")
         self.cursor.execute("CREATE TABLE IF NOT EXISTS shop.numbers (id int PRIMARY KEY, text text)")
@@ -19,4 +21,4 @@ class Mariadb:
         return [number for (number,) in self.cursor]
 
 
-history.work(Mariadb)
+history.work(Mysql)

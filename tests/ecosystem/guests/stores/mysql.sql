@@ -1,0 +1,2 @@
+CREATE USER IF NOT EXISTS root@'%';
+GRANT ALL ON *.* TO root@'%';
