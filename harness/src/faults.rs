@@ -34,8 +34,8 @@ impl World {
     /// if that takes more than five seconds. Set `keep_quorum = false` to inject it anyway.
     ///
     /// The faults that hit calls take the name of one of your programs, as in `kind = 'hold_watch', on = 'cache',
-    /// key = 'config/', duration_ms = 3_000`. They are `hold_watch`, `batch_watch`, `break_watch`, `lose_answer` and
-    /// `expire_lease`. For other faults of a program, use the methods of its [`Machine`].
+    /// key = 'config/', duration_ms = 3_000`. They are `hold_watch`, `batch_watch`, `break_watch`, `lose_answer`,
+    /// `fail_call` and `expire_lease`. For other faults of a program, use the methods of its [`Machine`].
     ///
     /// # Panics
     /// It panics if the description of the fault is invalid.

@@ -2,8 +2,8 @@
 use std::{sync::Arc, time::Duration};
 
 use detcd_node::proto::etcdserverpb::{
-    PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, kv_client::KvClient, watch_client::WatchClient,
-    watch_request::RequestUnion,
+    DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, kv_client::KvClient,
+    watch_client::WatchClient, watch_request::RequestUnion,
 };
 use detcd_test::{Machine, Network, Test, World, sleep};
 use futures::{StreamExt, future::join, stream};
@@ -132,5 +132,52 @@ fn a_program_is_killed_just_before_or_just_after_its_write() {
         start_writer(&world, &seen).after_write("b", Machine::kill).await;
         sleep(SECOND).await;
         assert!(*seen.lock() == ["a true"] && exists(&world, "b").await);
+    });
+}
+
+/// Starts a program that puts and gets the keys `a`, `b` and `c` on one connection, a second from now.
+fn start_reader_and_writer(world: &World, name: &str, seen: &Seen, value_bytes: usize) {
+    let seen = seen.clone();
+    world.start(name, move |network| {
+        let seen = seen.clone();
+        async move {
+            sleep(SECOND).await;
+            let mut client = KvClient::new(network.channel_to(1));
+            for key in ["a", "b", "b", "b", "b", "c"] {
+                let put = PutRequest { key: key.into(), value: vec![0; value_bytes].into(), ..Default::default() };
+                let put = client.put(put).await.map(|_| "put".to_owned());
+                let got = client.range(RangeRequest { key: key.into(), ..Default::default() }).await;
+                for result in [put, got.map(|got| format!("got {}", got.get_ref().count))] {
+                    seen.lock().push(result.unwrap_or_else(|error| format!("{:?} {}", error.code(), error.message())));
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_failed_call_gets_the_error_of_etcd_and_leaves_its_connection_usable() {
+    const TIMED_OUT: &str = "Unavailable etcdserver: request timed out";
+    const CASES: [(&str, [&str; 2]); 5] = [
+        ("calls = 'writes'", [TIMED_OUT, "got 0"]),
+        ("calls = 'writes', error = 'timeout', executed = true", [TIMED_OUT, "got 1"]),
+        ("calls = 'reads', executed = true", ["put", TIMED_OUT]),
+        ("calls = 'reads', error = 'unavailable'", ["put", "Unavailable etcdserver: leader changed"]),
+        ("calls = 'writes', error = 'overloaded'", ["ResourceExhausted etcdserver: too many requests", "got 0"]),
+    ];
+    run(|world, seen| async move {
+        for (index, (fields, expected)) in CASES.into_iter().enumerate() {
+            let range = DeleteRangeRequest { key: "b".into(), ..Default::default() };
+            KvClient::new(world.network().channel()).delete_range(range).await.unwrap();
+            let name = format!("client{index}");
+            // The values of the failed calls are together larger than the window of a connection.
+            start_reader_and_writer(&world, &name, &seen, 700_000);
+            world.inject(&format!("kind = 'fail_call', on = '{name}', key = 'b', {fields}, duration_ms = 5_000")).await;
+            let others = ["put", "got 1"];
+            assert_eq!(
+                std::mem::take(&mut *seen.lock()),
+                [others, expected, expected, expected, expected, others].concat()
+            );
+        }
     });
 }

@@ -28,7 +28,7 @@ pub struct Client {
 pub struct Call {
     pub method: Method,
     pub path: String,
-    /// The body, which for `PATCH` is a JSON merge patch (RFC 7386).
+    /// The body, which for `PATCH` is a JSON merge patch (RFC 7386) or, if it is an array, a JSON patch (RFC 6902).
     pub body: Value,
 }
 
@@ -72,7 +72,11 @@ async fn connect(net: &ProcessNet, Server { address, .. }: &Server) -> Result<Co
 }
 
 async fn send(connection: &mut Connection, call: &Call) -> Result<(StatusCode, Bytes), Box<dyn Error>> {
-    let kind = if call.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+    let kind = match call.method {
+        Method::PATCH if call.body.is_array() => "application/json-patch+json",
+        Method::PATCH => "application/merge-patch+json",
+        _ => "application/json",
+    };
     let body = if call.body.is_null() { Bytes::new() } else { call.body.to_string().into() };
     let request = Request::builder().method(&call.method).uri(&call.path).header(header::HOST, HOST);
     let request = request.header(header::USER_AGENT, "kubelet").header(header::CONTENT_TYPE, kind);

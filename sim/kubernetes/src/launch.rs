@@ -7,7 +7,8 @@ use crate::balancer::{ADDRESS, HOST};
 
 /// The path of the kubeconfig on every machine.
 pub const KUBECONFIG: &str = "/machine/.kube/config";
-/// The token with which the proxy calls its API server. It is valid only inside the simulation.
+/// The token with which the proxy calls its API server. The kubeconfig has it too, because the proxy passes on the
+/// token of a client that sends one. It is valid only inside the simulation.
 const TOKEN: &str = "simulation";
 const TOKENS: &str = "/etc/kubernetes/tokens.csv";
 const SIGNING_KEY: &str = "/etc/kubernetes/service-accounts.key";
@@ -33,8 +34,8 @@ pub fn client_files() -> BTreeMap<PathBuf, String> {
     let port = ADDRESS.port();
     let kubeconfig = format!(
         "apiVersion: v1\nkind: Config\nclusters: [{{name: simulation, cluster: {{server: 'http://{HOST}:{port}'}}}}]\n\
-         contexts: [{{name: simulation, context: {{cluster: simulation, namespace: default}}}}]\n\
-         current-context: simulation\n"
+         contexts: [{{name: simulation, context: {{cluster: simulation, user: simulation, namespace: default}}}}]\n\
+         users: [{{name: simulation, user: {{token: {TOKEN}}}}}]\ncurrent-context: simulation\n"
     );
     // controller-runtime reads this file to learn where the lease of its leader election belongs. It uses a path below
     // `/var/run`, which is a link to `/run`.

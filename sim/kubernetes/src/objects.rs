@@ -122,6 +122,20 @@ impl Object {
     }
 }
 
+/// Returns the `resourceVersion` of each object in a part of a watch's body, which is JSON or protobuf. The API server
+/// uses the revisions of the store as these versions.
+pub fn revisions_in(bytes: &[u8]) -> Vec<i64> {
+    /// The tags of `resourceVersion` and of the field after it, in the message `ObjectMeta`.
+    const TAGS: [u8; 2] = [6 << 3 | 2, 7 << 3];
+    let digits_at = |at: usize| match &bytes[at..] {
+        [tag, len, rest @ ..] if *tag == TAGS[0] && rest.get(*len as usize) == Some(&TAGS[1]) && *len < b' ' => {
+            Some(&rest[..*len as usize])
+        }
+        rest => rest.strip_prefix(br#""resourceVersion":""#)?.split(|byte| *byte == b'"').next(),
+    };
+    (0..bytes.len()).filter_map(|at| str::from_utf8(digits_at(at)?).ok()?.parse().ok()).collect()
+}
+
 fn remove_counters(value: &mut Value) {
     let is_counter = |name: &str| COUNTERS.contains(&name) || COUNTING_ANNOTATIONS.contains(&name);
     for path in ["/metadata", "/metadata/annotations", "/status"] {
@@ -148,6 +162,13 @@ mod tests {
         assert_eq!(key("/registry/example.com/databases/default/db").unwrap(), "databases.example.com/default/db");
         assert_eq!(key("/registry/minions/node").unwrap(), "nodes/node");
         assert_eq!(key("/registry/events/default/db.17a"), None);
+    }
+
+    #[test]
+    fn the_events_of_a_watch_tell_their_revisions() {
+        let json = br#"{"object":{"metadata":{"resourceVersion":"81"}}} {"resourceVersion":"92"} "resourceVersion":""#;
+        assert_eq!(revisions_in(json), [81, 92]);
+        assert_eq!(revisions_in(b"\x2a\x03uid\x32\x03107\x38\x00\x32\x0212\x40"), [107]);
     }
 
     #[test]

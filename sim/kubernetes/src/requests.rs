@@ -50,13 +50,15 @@ pub fn read_request(method: &str, target: &str, body: &[u8]) -> (String, Access)
     let key = collection + name.as_deref().unwrap_or_default();
     let has = |parameters: [&str; 2]| query.split('&').any(|parameter| parameters.contains(&parameter));
     let write = || Access::Write([key.as_str().into()].into());
+    let read = || Access::Read(key.as_str().into());
     let (verb, access) = match method {
         "GET" if has(["watch=true", "watch=1"]) => ("watch", Access::Watch(key.as_str().into())),
-        "GET" if name.is_none() => ("list", Access::Other),
+        "GET" if name.is_none() => ("list", read()),
         "POST" => ("create", write()),
         "PUT" => ("update", write()),
         "PATCH" => ("patch", write()),
         "DELETE" => ("delete", write()),
+        "GET" => ("get", read()),
         _ => ("get", Access::Other),
     };
     let subresource = rest.get(1).map(|subresource| format!(" ({subresource})")).unwrap_or_default();
@@ -101,8 +103,8 @@ mod tests {
             "watch jobs/",
             Access::Watch("jobs/".into()),
         );
-        check("GET /api/v1/namespaces/a/pods?limit=500", b"", "list pods/a/", Access::Other);
-        check("GET /apis/a.io/v1/services/b", b"", "get services.a.io/b", Access::Other);
+        check("GET /api/v1/namespaces/a/pods?limit=500", b"", "list pods/a/", Access::Read("pods/a/".into()));
+        check("GET /apis/a.io/v1/services/b", b"", "get services.a.io/b", Access::Read("services.a.io/b".into()));
         check("GET /apis/batch/v1?timeout=32s", b"", "GET /apis/batch/v1", Access::Other);
     }
 }

@@ -37,7 +37,7 @@ use std::{
 
 use detcd_guest::{Disk, FileSystem, Installation};
 use detcd_history::NodeNumber;
-use detcd_kubernetes::Balancer;
+use detcd_kubernetes::{Balancer, Rival};
 use detcd_oracle::checkers::Verdict;
 use detcd_sim_core::{
     faults::programs::{ProgramCalls, ProgramMachine},
@@ -234,6 +234,7 @@ impl Programs {
             startup: self.0.startup.clone(),
             log: log.clone(),
         };
+        self.0.interceptor.set_rival(Rival { net: control_plane.net.clone(), balancer: balancer.clone() });
         control_plane.start();
     }
 
@@ -305,6 +306,7 @@ impl Programs {
         let Stop::Failed(mut failure) = self.0.log.stop()? else { return None };
         let comparison = self.0.settings.comparison.as_ref();
         failure.text.extend(comparison.and_then(|comparison| comparison.first_difference(&self.0.log, &failure.text)));
+        failure.text.extend(comparison.and_then(|comparison| comparison.new_errors(&self.0.log)));
         Some(failure)
     }
 

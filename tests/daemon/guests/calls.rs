@@ -99,6 +99,25 @@ fn a_lost_answer_makes_a_program_repeat_a_write_that_was_executed() {
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_write_that_fails_after_its_effect_is_repeated_and_named_in_the_report() {
+    let run = |when: &str, fields: &str| {
+        let fault = format!("[[faults]]\nkind = 'fail_call'\non = 'a'\nwhen = '{when}'\nduration_ms = 1\n{fields}\n");
+        let check = key_check("always", "key = 'items/', count_max = 1");
+        Scenario::of_steps(&["etcd append items/", "idle"], &(fault + &check)).run()
+    };
+    run("before read of items/", "").expect(0, &["met       fail_call/1 (calls: 3, failed: 1)"]);
+    run("before write", "error = 'overloaded'").expect(0, &["met       fail_call/1 (calls: 3, failed: 1)"]);
+    let story = [
+        "a call 2 fails with 503 Service Unavailable",
+        "writes that got an error or no answer, but took effect:",
+        "a creates items/0 at revision 2: value = \"\" (call 2)",
+    ];
+    run("after write", "executed = true").expect(1, &story);
+    run("after write", "executed = true\nerror = 'overloaded'").expect(64, &["expected the error internal or timeout"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_check_of_keys_that_never_exist_proves_nothing() {
     let misspelled = key_check("always", "key = 'leader/', count_max = 1");
     Scenario::of_steps(&["etcd put leaders/a a", "idle"], &misspelled).run().expect(2, &["no key begins with leader/"]);
@@ -119,6 +138,17 @@ fn a_held_watch_gets_all_its_events_later() {
     assert_eq!(arrivals("kind = 'batch_watch'\nperiod_ms = 1_000")[..2], [6_000, 6_000]);
     let elsewhere = format!("{writer}{CHECK}{}", fault("on = 'a'\nkind = 'hold_watch'\nkey = 'other/'"));
     Scenario::of_steps(&["etcd watch k/ once"], &elsewhere).run().expect(2, &["no fault of hold_watch took effect"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn the_report_says_what_a_program_had_not_seen_when_it_wrote() {
+    let writer = program("b", &["etcd put k/1 a", "sleep 3250", "etcd put k/1 b", "etcd put k/1 c", "idle"]);
+    let hold = fault("kind = 'hold_watch'\non = 'a'");
+    let more = writer + &hold + &key_check("always", "key = 'done', count_max = 0");
+    let report = Scenario::of_steps(&["etcd watch-in-thread k/", "sleep 4000", "etcd put done a", "idle"], &more).run();
+    let view = "a writes in call 2 while its watch shows k/1 at revision 2, but revision 4 is current";
+    report.expect(1, &["b updates k/1 at revision 4: value b -> c", view]);
 }
 
 #[test]

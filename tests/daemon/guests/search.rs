@@ -6,10 +6,11 @@ fn with_search(steps: &[&str], more: &str) -> Scenario {
     Scenario::of_steps(&[steps, &["idle"]].concat(), &format!("[search]\n{more}"))
 }
 
-/// Tries each fault of the search, and two mixtures. The list has one line for each fault, and a closing line.
+/// Tries each fault of the search, and two mixtures.
 fn sweep(scenario: &Scenario) -> Report {
     let list = scenario.sim(&["run", "in/scenario.toml", "--dry-run"]);
-    let seeds = format!("1..{}", list.expect(0, &["inject mixtures"]).text.lines().count() + 1);
+    let has_seed = |line: &&str| line.split_whitespace().next().is_some_and(|word| word.parse::<u64>().is_ok());
+    let seeds = format!("1..{}", list.expect(0, &["inject mixtures"]).text.lines().filter(has_seed).count() + 2);
     scenario.sim(&["sweep", "in/scenario.toml", "--seeds", &seeds, "--jobs", "2", "--results", "results"])
 }
 
@@ -18,9 +19,9 @@ fn sweep(scenario: &Scenario) -> Report {
 fn a_kill_between_two_writes_is_found_and_has_an_ordinary_repro_file() {
     let scenario = with_search(&["etcd idle-if-any db/", "etcd put db/server a", "etcd put db/client a"], "");
     let list = scenario.sim(&["run", "in/scenario.toml", "--dry-run"]);
-    list.expect(0, &["   1  kill on a after write to db/server"]);
+    list.expect(0, &["Without faults:\n  a creates db/server, db/client\n   1  kill on a after write to db/server"]);
     let part = scenario.sim(&["sweep", "in/scenario.toml", "--seeds", "1..2", "--results", "results"]);
-    part.expect(1, &["db/client is missing at the end", "tried 2 of 13 single faults", "--seeds 3..13"]);
+    part.expect(1, &["db/client is missing at the end", "tried 2 of 18 single faults", "--seeds 3..18"]);
     let repro = scenario.sim(&["run", "results/saved/in-scenario-1/repro.toml"]);
     repro.expect(1, &["fails as it did", "a creates db/server", "kill/1 on a begins", "first differs from the runs"]);
     scenario

@@ -83,8 +83,8 @@ def find(names: list[str], is_quick: bool, surveys: str) -> bool:
 def holds_when_fixed(bug: dict[str, Any], surveys: str) -> bool:
     scenario = prepare(bug, bug["fixed"])
     begin = cpu_seconds()
-    listed = simulate(surveys, "run", scenario, "--dry-run").stdout.splitlines()[:-1]
-    faults = len(listed) if "[search]" in scenario.read_text() else 0
+    listed = simulate(surveys, "run", scenario, "--dry-run").stdout
+    faults = len(re.findall(r"^ *\d+  ", listed, re.MULTILINE)) if "[search]" in scenario.read_text() else 0
     results = scenario.with_suffix("")
     done = simulate(surveys, "sweep", scenario, f"--seeds=1..{faults + MIXTURES}", "--jobs=2", f"--results={results}")
     print(f"{bug['scenario']} with {bug['fixed']}, {cpu_seconds() - begin:.0f} CPU seconds:\n{done.stdout}", flush=True)

@@ -43,9 +43,14 @@ fn triggers_know_every_node_event() {
 
 #[test]
 fn a_trigger_at_a_write_is_printed_as_it_was_read() {
-    for text in
-        ["before write", "after write 2", "after write 3 to a to b", "before delete 2 of a to b", "after create"]
-    {
+    for text in [
+        "before write",
+        "after write 2",
+        "after write 3 to a to b",
+        "before delete 2 of a to b",
+        "after create",
+        "before read 2 of a",
+    ] {
         assert_eq!(WriteTrigger::parse(text, "a").unwrap().unwrap().to_string(), text);
     }
     for text in ["write", "after write 0", "after write 1 2", "after delete to a", "at create"] {

@@ -1,4 +1,4 @@
-//! Faults at a program's own calls: its watches, its writes and its leases. They hit the connections of the program,
+//! Faults at a program's own calls: its watches, reads, writes and leases. They hit the connections of the program,
 //! as `detcd_programs::calls` describes. A compaction belongs here too, because it matters only to programs.
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{
 use crate::{
     faults::{
         context::Injection,
-        programs::{Action, Rule},
+        programs::{Action, CallError, CallKind, Failure, Rule},
     },
     fields::Span,
 };
@@ -22,6 +22,11 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(BatchWatch { key: String::new(), period_ms: REQUIRED }),
         Box::new(BreakWatch { key: String::new() }),
         Box::new(LoseAnswer { key: String::new() }),
+        Box::new(FailCall {
+            key: String::new(),
+            failure: Failure { calls: CallKind::All, error: CallError::Internal, is_executed: false },
+        }),
+        Box::new(Conflict { key: String::new() }),
         Box::new(ExpireLease),
         Box::new(Compact { writes: Span::just(0) }),
     ]
@@ -160,6 +165,90 @@ impl Fault for LoseAnswer {
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         injection.intercept(&self.key, Action::LoseAnswers).await
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct FailCall {
+    pub key: String,
+    pub failure: Failure,
+}
+
+const CALL_KINDS: [(&str, CallKind); 3] =
+    [("all", CallKind::All), ("reads", CallKind::Reads), ("writes", CallKind::Writes)];
+const CALL_ERRORS: [(&str, CallError); 4] = [
+    ("overloaded", CallError::Overloaded),
+    ("unavailable", CallError::Unavailable),
+    ("internal", CallError::Internal),
+    ("timeout", CallError::Timeout),
+];
+
+#[async_trait]
+impl Fault for FailCall {
+    fn kind(&self) -> &'static str {
+        "fail_call"
+    }
+
+    fn description(&self) -> &'static str {
+        "Each read or write of keys or objects gets an error, in the words of etcd or of the API server. Watches and \
+         the calls for leases of etcd go on."
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let Failure { calls, error, is_executed } = &mut self.failure;
+        let doc = "The fault hits the calls for keys that begin with this text. By default it hits those for any key.";
+        fields.text("key", doc, &mut self.key);
+        fields.choice("calls", "The fault hits calls of this kind.", &CALL_KINDS, calls);
+        let doc = "The calls get this error. Kubernetes answers `overloaded` with the status 429, `unavailable` with \
+                   503, `internal` with 500 and `timeout` with 504. etcd says that it has too many requests, that its \
+                   leader has changed or failed, or that the request has timed out.";
+        fields.choice("error", doc, &CALL_ERRORS, error);
+        let doc = "If true, the server executes the call, and the error takes the place of its answer. This needs the \
+                   error `internal` or `timeout`.";
+        fields.flag("executed", doc, is_executed);
+        if matches!(error, CallError::Overloaded | CallError::Unavailable) {
+            fields
+                .exclude("executed", "a server refuses a call with this error; expected the error internal or timeout");
+        }
+    }
+
+    fn properties(&self) -> Properties {
+        OF_CALLS
+    }
+
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        injection.intercept(&self.key, Action::Fail(self.failure)).await
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Conflict {
+    pub key: String,
+}
+
+#[async_trait]
+impl Fault for Conflict {
+    fn kind(&self) -> &'static str {
+        "conflict"
+    }
+
+    fn description(&self) -> &'static str {
+        "Another client changes an object of Kubernetes just before the program's write of that object arrives. The \
+         API server then refuses the write with the status 409 if it names a `resourceVersion`. The other client \
+         only adds an entry to the object's `managedFields`."
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "The fault hits the writes to objects whose keys begin with this text. By default it hits all.";
+        fields.text("key", doc, &mut self.key);
+    }
+
+    fn properties(&self) -> Properties {
+        OF_CALLS
+    }
+
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        injection.intercept(&self.key, Action::Conflict).await
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{faults::context::Injection, fields::Span, monitor::trigger::matches_
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
-        Box::new(SlowFsync { stalled: false, extra_ms: Span::just(50), directory: ALL_FILES }),
+        Box::new(SlowFsync { stalled: false, ..SlowFsync::STALLED }),
         Box::new(FsyncError { files: Files::new(LOG) }),
         Box::new(IoError { io: IoKind::Write, files: Files::new(LOG) }),
         Box::new(OneIoError { io: IoKind::Write, files: Files::new(ALL_FILES), after: Span::just(0) }),
@@ -60,6 +60,10 @@ impl Files {
         Files { directory, path: String::new(), hits_program: false }
     }
 
+    fn of_program(path: String) -> Files {
+        Files { directory: LOG, path, hits_program: true }
+    }
+
     pub fn visit(&mut self, fields: &mut FaultFields) {
         self.hits_program = fields.hits_program().unwrap_or(self.hits_program);
         visit_directory(fields, &mut self.directory);
@@ -83,10 +87,15 @@ impl Files {
 }
 
 #[derive(Debug, Clone)]
-struct SlowFsync {
+pub struct SlowFsync {
     stalled: bool,
     extra_ms: Span,
     directory: Directory,
+}
+
+impl SlowFsync {
+    pub const STALLED: SlowFsync =
+        SlowFsync { stalled: true, extra_ms: Span { min: 50, max: 50 }, directory: ALL_FILES };
 }
 
 #[async_trait]
@@ -164,8 +173,14 @@ impl Fault for SlowFsync {
 }
 
 #[derive(Debug, Clone)]
-struct FsyncError {
+pub struct FsyncError {
     files: Files,
+}
+
+impl FsyncError {
+    pub fn of_program(path: String) -> FsyncError {
+        FsyncError { files: Files::of_program(path) }
+    }
 }
 
 #[async_trait]
@@ -192,9 +207,16 @@ impl Fault for FsyncError {
 }
 
 #[derive(Debug, Clone)]
-struct IoError {
+pub struct IoError {
     io: IoKind,
     files: Files,
+}
+
+impl IoError {
+    /// All writes of a program fail.
+    pub fn of_program() -> IoError {
+        IoError { io: IoKind::Write, files: Files::of_program(String::new()) }
+    }
 }
 
 #[async_trait]
@@ -259,8 +281,14 @@ impl Fault for OneIoError {
 }
 
 #[derive(Debug, Clone)]
-struct DiskFull {
+pub struct DiskFull {
     files: Files,
+}
+
+impl DiskFull {
+    pub fn of_program() -> DiskFull {
+        DiskFull { files: Files::of_program(String::new()) }
+    }
 }
 
 #[async_trait]

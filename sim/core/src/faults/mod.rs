@@ -47,13 +47,14 @@ use tonic::async_trait;
 
 use self::context::Injection;
 pub use self::{
-    calls::{BatchWatch, BreakWatch, Compact, ExpireLease, HoldWatch, LoseAnswer},
+    calls::{BatchWatch, BreakWatch, Compact, Conflict, ExpireLease, FailCall, HoldWatch, LoseAnswer},
     clock::record_drift,
+    disk::{DiskFull, FsyncError, IoError, SlowFsync},
     effect::Effect,
     fields::FaultFields,
     network::Partition,
-    partition::{Cut, Links},
-    process::{Kill, Pause, PowerLoss, Zeros},
+    partition::{Cut, Links, Shape},
+    process::{Kill, Pause, PowerLoss, Stop, Zeros},
 };
 
 /// Returns a template of every kind of fault. The fields of a template have their default values.

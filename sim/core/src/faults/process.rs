@@ -144,7 +144,7 @@ impl Fault for Kill {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Stop {
+pub struct Stop {
     process: Option<Regex>,
 }
 

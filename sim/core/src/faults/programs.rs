@@ -157,6 +157,35 @@ pub enum Action {
     /// A connection goes silent when the answer to a write arrives, and is reset when the rule ends.
     LoseAnswers,
     HoldRenewals,
+    /// A call gets an error in place of its answer.
+    Fail(Failure),
+    /// Another client changes an object of Kubernetes just before a write of that object arrives.
+    Conflict,
+}
+
+/// Says which calls fail, and how.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Failure {
+    pub calls: CallKind,
+    pub error: CallError,
+    /// Whether the server executes the call all the same.
+    pub is_executed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallKind {
+    All,
+    Reads,
+    Writes,
+}
+
+/// The reason that a server gives for an error. Each API has its own status and words for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallError {
+    Overloaded,
+    Unavailable,
+    Internal,
+    Timeout,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

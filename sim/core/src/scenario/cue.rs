@@ -17,7 +17,7 @@ const WHEN_DOC: &str = "The fault is injected at the moment of an event on a mem
     writes to keys that begin with `KEY` count. `before` is the moment before the request leaves the machine, and \
     `after` is the moment before the program reads the answer.\n\
     - `before|after delete [COUNT] [of KEY]` counts only the calls that delete, and `create` only those that create a \
-    Kubernetes object.\n\
+    Kubernetes object. `before|after read [COUNT] [of KEY]` counts the calls that get or list keys or objects.\n\
     - An operation on a file has the format `before|after OPERATION [COUNT] [of PATH]`, for example `before fsync of \
     data/*.log`. The operations are `fsync`, `write_file`, `truncate`, `create_file`, `rename` and `remove_file`. \
     `fsync` also stands for `fdatasync` and `msync`. \

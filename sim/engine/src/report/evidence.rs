@@ -96,6 +96,7 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
     let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
     if symptom.is_of_program(run) {
         tell(out, &story::of_programs(history), &history[..end]);
+        list_abandoned(out, &history[..end]);
         // If the failure cannot be blamed on one program, the story above shows no program's calls, so the last events
         // of all programs are listed.
         if story::failed_program(history).or(story::failed_key(history)).is_none() {
@@ -121,6 +122,25 @@ fn tell(out: &mut String, story: &[&Stamped], meanwhile: &[Stamped]) {
     let lines: Vec<_> = story.iter().copied().filter(|it| !story::is_loss(it)).map(describe_event).collect();
     if !lines.is_empty() {
         list(out, "what led to this", &shorten(lines));
+    }
+}
+
+/// Names the writes that have taken effect although their programs have got an error or no answer.
+fn list_abandoned(out: &mut String, history: &[Stamped]) {
+    let number = |call: &Stamped| match call.event {
+        Event::Program { what: ProgramEvent::Call { number, .. }, .. } => number,
+        _ => unreachable!("a write begins with a call"),
+    };
+    let lines = story::abandoned_writes(history).into_iter().map(|story::Abandoned { call, change, attempt }| {
+        let calls = match attempt {
+            Some(attempt) => format!("call {} or a retry up to call {}", number(attempt), number(call)),
+            None => format!("call {}", number(call)),
+        };
+        format!("{} ({calls})", describe_event(change))
+    });
+    let lines: Vec<_> = lines.collect();
+    if !lines.is_empty() {
+        list(out, "writes that got an error or no answer, but took effect", &lines);
     }
 }
 

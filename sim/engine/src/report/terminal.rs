@@ -6,7 +6,10 @@ use detcd_oracle::{
     checkers::{OF_MEMBERS, Verdict},
     describe,
 };
-use detcd_programs::{PROGRAMS, oracle::Met};
+use detcd_programs::{
+    PROGRAMS,
+    oracle::{Activity, Met},
+};
 use detcd_sim_core::{
     injector::FaultStats,
     run::{Ops, Run},
@@ -99,7 +102,8 @@ fn write_changes(out: &mut String, plan: &Plan, run: &Run) -> std::fmt::Result {
     writeln!(
         out,
         "writes    {created} create a key, {updated} update one and {deleted} delete one; the last is at {last}"
-    )
+    )?;
+    Activity::of(&run.history, &plan.scenario.programs).lines().try_for_each(|line| writeln!(out, "          {line}"))
 }
 
 /// Says which faults the programs have met.

@@ -16,6 +16,8 @@ pub enum Access {
     },
     Renew,
     Other,
+    /// The call reads this key, or the keys that begin with it.
+    Read(Text),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -140,6 +142,15 @@ pub enum ProgramEvent {
         /// If the failure is about a key, its [`Change::name`](crate::Change::name).
         key: Option<Text>,
     },
+    /// The program sends the write `number` while a fault keeps a change of this key from its watch.
+    Unaware {
+        number: u64,
+        key: Text,
+        /// The revision of the last change before those that are held back. `None` if there is no such change.
+        seen: Option<i64>,
+        /// The revision of the key's latest change.
+        current: i64,
+    },
 }
 
 impl ProgramEvent {
@@ -168,6 +179,7 @@ impl ProgramEvent {
             ProgramEvent::Missed { .. } => "missed",
             ProgramEvent::Operation { .. } => "operation",
             ProgramEvent::Failed { .. } => "program_failed",
+            ProgramEvent::Unaware { .. } => "unaware",
         }
     }
 }

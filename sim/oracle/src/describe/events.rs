@@ -208,6 +208,7 @@ fn program_event(event: &ProgramEvent) -> String {
         ProgramEvent::Disconnected { peer, why } => format!("loses its connection to {peer}, which {why}"),
         ProgramEvent::Watching { key } => format!("watches {}", watched_key(key)),
         ProgramEvent::WatchBehind { key } => format!("falls behind in its watch of {}", watched_key(key)),
+        ProgramEvent::Unaware { number, key, seen, current } => unaware(*number, key, *seen, *current),
         ProgramEvent::WatchEnded { key, .. } => format!("no longer watches {}", watched_key(key)),
         ProgramEvent::LeaseExpired { lease } => format!("loses its lease {lease:x}, which has expired"),
         ProgramEvent::Asserted { assertion, is_satisfied } => {
@@ -232,6 +233,12 @@ fn program_event(event: &ProgramEvent) -> String {
         }
         ProgramEvent::Failed { why, .. } => format!("fails the run: {why}"),
     }
+}
+
+fn unaware(call: u64, key: &str, seen: Option<i64>, current: i64) -> String {
+    let key = printable(key, PRINTED_CHARS_MAX);
+    let view = seen.map_or(format!("does not show {key} yet"), |seen| format!("shows {key} at revision {seen}"));
+    format!("writes in call {call} while its watch {view}, but revision {current} is current")
 }
 
 fn watched_key(key: &str) -> String {

@@ -17,9 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
     Calls,
+    forger::{Forger, Wire},
     grpc::{Cut, Grpc},
     http1::{Api, Http1},
-    valve::{Cargo, Item, Valve},
+    valve::{Cargo, Item, Valve, Way},
 };
 
 /// An item that has triggered a fault stands still for this long.
@@ -44,6 +45,7 @@ struct Traffic {
     protocol: Option<Protocol>,
     sent: Valve,
     received: Valve,
+    forger: Forger,
     /// What the program knows, which is behind the protocol's state while items are held back.
     view: View,
     /// The rule at whose end the connection is reset.
@@ -69,12 +71,6 @@ struct View {
     watches: BTreeMap<Text, usize>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
-    Sent,
-    Received,
-}
-
 impl Observed {
     pub(super) fn new(stream: SimStream, calls: Calls, peer: Text, api: Option<Api>) -> Observed {
         let traffic = api.map(|api| Traffic {
@@ -83,6 +79,7 @@ impl Observed {
             protocol: None,
             sent: Valve::default(),
             received: Valve::default(),
+            forger: Forger::default(),
             view: View::default(),
             breaker: None,
             behind: BTreeSet::new(),
@@ -126,6 +123,10 @@ impl Observed {
         }
         traffic.pass(Way::Sent, &self.calls, cx);
         traffic.pass(Way::Received, &self.calls, cx);
+        if traffic.add_forgeries() {
+            traffic.pass(Way::Received, &self.calls, cx);
+        }
+        self.calls.0.unseen.lock().update(traffic.number, traffic.wire(), &traffic.received);
         traffic.find_breaker(&self.calls);
         while !traffic.sent.passed.is_empty() {
             let Poll::Ready(count) = Pin::new(&mut self.stream).poll_write(cx, &traffic.sent.passed)? else { break };
@@ -187,6 +188,7 @@ impl Observed {
         let Some(traffic) = &mut self.traffic else { return };
         traffic.sent.clear();
         traffic.received.clear();
+        self.calls.0.unseen.lock().forget(traffic.number);
         for number in mem::take(&mut traffic.view.unanswered) {
             let why = "gets no answer, because its connection ended".into();
             self.calls.record(ProgramEvent::CallFailed { number, why });
@@ -199,6 +201,7 @@ impl Drop for Observed {
     fn drop(&mut self) {
         if let Some(traffic) = &mut self.traffic {
             self.calls.0.interceptor.unregister(traffic.number);
+            self.calls.0.unseen.lock().forget(traffic.number);
             traffic.view.end_watches(&self.calls);
         }
     }
@@ -221,7 +224,6 @@ impl Traffic {
 
     fn receives(&mut self, bytes: &[u8], calls: &Calls) {
         let cuts = match &mut self.protocol {
-            _ if bytes.is_empty() => return,
             None => return self.received.passed.extend_from_slice(bytes),
             Some(Protocol::Grpc(grpc)) => grpc.receives(bytes),
             Some(Protocol::Http1(http)) => http.receives(bytes).into_iter().map(|item| (item, None)).collect(),
@@ -229,22 +231,44 @@ impl Traffic {
         push(&mut self.received, cuts, calls);
     }
 
+    fn wire(&self) -> Wire {
+        if let Some(Protocol::Grpc(_)) = self.protocol { Wire::Grpc } else { Wire::Http1(self.api) }
+    }
+
+    /// Queues what the forger has made for both ends. Returns whether the program gets anything.
+    fn add_forgeries(&mut self) -> bool {
+        self.sent.passed.extend_from_slice(&self.forger.take_for_server());
+        self.has_peer_closed |= self.forger.has_closed();
+        let items = self.forger.take_for_program();
+        let has_items = !items.is_empty();
+        items.into_iter().for_each(|item| self.received.push(item));
+        has_items
+    }
+
     fn pass(&mut self, way: Way, calls: &Calls, cx: &Context<'_>) {
-        let super::Shared { caller, interceptor, time, .. } = &*calls.0;
+        let super::Shared { caller, interceptor, time, store, .. } = &*calls.0;
         let now = time.now();
         let mut next = Duration::MAX;
+        let wire = self.wire();
+        let mut withdrawn = Vec::new();
         let valve = if way == Way::Sent { &mut self.sent } else { &mut self.received };
         let events = valve.pass(|item: &mut Item| {
+            self.forger.censor(way, item);
             if now < item.stands_until {
                 next = next.min(item.stands_until);
                 return true;
+            }
+            if let Some((call, failure)) = interceptor.failure(caller, &item.cargo) {
+                withdrawn.extend((!failure.is_executed).then_some(call.number));
+                self.forger.fail(wire, &call.clone(), failure, item, now);
+                return false;
             }
             let hold = interceptor.hold(caller, &item.cargo, item.arrived);
             let Some(hold) = hold.filter(|hold| now < hold.until) else { return false };
             next = next.min(hold.until);
             self.breaker = self.breaker.or(hold.breaks.then_some(hold.rule));
             if !mem::replace(&mut item.is_counted, true) {
-                interceptor.count_effect(hold.rule);
+                interceptor.begin_hold(hold.rule, &item.cargo);
             }
             if let Cargo::Events(keys) = &item.cargo {
                 let new = keys.iter().filter(|key| self.behind.insert((hold.rule, (*key).clone())));
@@ -260,6 +284,7 @@ impl Traffic {
             self.view.observe(&event);
             calls.record(event);
         }
+        withdrawn.into_iter().for_each(|number| store.withdraw_call(&caller.machine, number));
     }
 
     /// Lets a rule break a watch even if the watch gets no events.

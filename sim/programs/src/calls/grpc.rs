@@ -10,18 +10,17 @@ use detcd_node::{
     },
     proto::etcdserverpb::WatchResponse,
 };
-use detcd_sim_core::monitor::trigger::Verb;
 use loona_hpack::Decoder;
 use prost::Message;
 
 use super::{
-    Calls, shorten,
-    valve::{Cargo, Item, Lane},
+    Calls, forger, shorten,
+    valve::{Cargo, Item, KeyCall, Lane},
     words,
 };
 
 /// The size of the prefix of a gRPC message, which has a compression flag and the length.
-const MESSAGE_HEAD_BYTES: usize = 5;
+pub const MESSAGE_HEAD_BYTES: usize = 5;
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 pub struct Grpc {
@@ -41,8 +40,8 @@ struct Call {
     asked: BytesMut,
     answered: BytesMut,
     is_answered: bool,
-    /// The keys of a write that has no answer yet.
-    written: Option<Box<[Text]>>,
+    /// Set for a read or a write that has no answer yet.
+    key_call: Option<KeyCall>,
     /// The keys of the watches that the member has not yet confirmed. It confirms them in their order.
     requested_watches: VecDeque<Text>,
     watches: BTreeMap<i64, Text>,
@@ -116,12 +115,16 @@ impl Frame {
     /// belong to the lane of stream 0, which is never held back.
     fn into_item(self, cargo: Cargo, events: Vec<ProgramEvent>) -> Cut {
         let lane = match (&cargo, &self.content) {
-            (Cargo::Write { .. } | Cargo::Answer { .. }, _) => Lane::Connection,
+            (Cargo::Request(_) | Cargo::Answer(_), _) => Lane::Connection,
             (_, Content::Other) => Lane::Stream(0),
             _ => Lane::Stream(self.stream),
         };
         let ended = Head::read(&self.bytes).filter(|head| head.kind == HEADERS);
-        (Item::new(self.bytes, lane, cargo, events), ended.map(|head| head.stream))
+        let uncompressed = match (&self.content, ended) {
+            (Content::Headers(headers), Some(head)) => Some(forger::headers_frame(head.stream, head.flags, headers)),
+            _ => None,
+        };
+        (Item { uncompressed, ..Item::new(self.bytes, lane, cargo, events) }, ended.map(|head| head.stream))
     }
 }
 
@@ -186,8 +189,8 @@ impl Grpc {
 
     fn receives_frame(&mut self, frame: Frame) -> Vec<Cut> {
         let Some(call) = self.open.get_mut(&frame.stream) else { return vec![frame.into_item(Cargo::Other, vec![])] };
-        let written = call.written.take_if(|_| !matches!(frame.content, Content::Other));
-        let cargo = written.map_or(Cargo::Other, |keys| Cargo::Answer { number: call.number, keys });
+        let answered = call.key_call.take_if(|_| !matches!(frame.content, Content::Other));
+        let cargo = answered.map_or(Cargo::Other, Cargo::Answer);
         let events = match &frame.content {
             Content::Headers(headers) => {
                 let text = |name: &str| headers.get(name.as_bytes()).map(|text| String::from_utf8_lossy(text));
@@ -224,9 +227,9 @@ impl Grpc {
 impl Call {
     fn asks(&mut self, request: &str, access: &Access) -> Cargo {
         match access {
-            Access::Write(keys) => {
-                self.written = Some(keys.clone());
-                Cargo::Write { number: self.number, verb: Verb::of(request), keys: keys.clone() }
+            Access::Write(_) | Access::Read(_) => {
+                self.key_call = KeyCall::new(self.number, request, access);
+                self.key_call.clone().map_or(Cargo::Other, Cargo::Request)
             }
             Access::Watch(key) => {
                 self.requested_watches.push_back(key.clone());

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     Calls, shorten,
-    valve::{Cargo, Item, Lane},
+    valve::{Cargo, Item, KeyCall, Lane},
 };
 
 const HEADERS_MAX: usize = 100;
@@ -28,15 +28,25 @@ pub struct Http1 {
     api: Api,
     /// The bytes of an incomplete request.
     request: Vec<u8>,
+    /// The start of an answer whose status line is incomplete.
+    answer: Vec<u8>,
     /// The call whose answer has not begun.
-    open: Option<(u64, Access)>,
+    open: Option<(u64, Access, Option<KeyCall>)>,
     /// The key of the watch whose events the server is sending.
     watch: Option<Text>,
 }
 
+#[derive(PartialEq)]
+struct Request {
+    /// The description of the request.
+    request: Text,
+    access: Access,
+    target: Text,
+}
+
 impl Http1 {
     pub fn new(calls: Calls, peer: Text, api: Api) -> Http1 {
-        Http1 { calls, peer, api, request: Vec::new(), open: None, watch: None }
+        Http1 { calls, peer, api, request: Vec::new(), answer: Vec::new(), open: None, watch: None }
     }
 
     pub fn sends(&mut self, bytes: &[u8]) -> Item {
@@ -45,22 +55,39 @@ impl Http1 {
         if read != Some(Status::Partial) || self.request.len() > REQUEST_BYTES_MAX {
             self.request.clear();
         }
-        let Some(Status::Complete((request, access))) = read else { return item(bytes, Cargo::Other, Vec::new()) };
-        let number = self.calls.next_number();
-        let cargo = match &access {
-            Access::Write(keys) => Cargo::Write { number, verb: Verb::of(&request), keys: keys.clone() },
-            Access::Renew => Cargo::Renewal,
-            _ => Cargo::Other,
+        let Some(Status::Complete(Request { request, access, target })) = read else {
+            return item(bytes, Cargo::Other, Vec::new());
         };
-        self.open = Some((number, access.clone()));
+        let number = self.calls.next_number();
+        let key_call = KeyCall::new(number, &request, &access).map(|call| {
+            let has_object = self.api == Api::Kubernetes && matches!(call.verb, Verb::Write | Verb::Delete);
+            KeyCall { object: has_object.then_some(target), ..call }
+        });
+        let otherwise = if access == Access::Renew { Cargo::Renewal } else { Cargo::Other };
+        let cargo = key_call.clone().map_or(otherwise, Cargo::Request);
+        self.open = Some((number, access.clone(), key_call));
         let ended = self.watch.take().map(|key| ProgramEvent::WatchEnded { key, has_failed: false });
         let call = ProgramEvent::Call { number, peer: self.peer.clone(), request, access };
         item(bytes, cargo, ended.into_iter().chain([call]).collect())
     }
 
+    /// The network may cut an answer anywhere, so its first bytes wait for the rest of their line. No `bytes` stand for
+    /// the end of the connection.
     pub fn receives(&mut self, bytes: &[u8]) -> Vec<Item> {
+        self.answer.extend_from_slice(bytes);
+        let is_like_status = self.answer.iter().zip(b"HTTP/1.").all(|(byte, expected)| byte == expected);
+        let waits = self.open.is_some() && is_like_status && !self.answer.contains(&b'\r') && !bytes.is_empty();
+        if waits || self.answer.is_empty() {
+            return Vec::new();
+        }
+        let bytes = std::mem::take(&mut self.answer);
+        self.cut(&bytes)
+    }
+
+    fn cut(&mut self, bytes: &[u8]) -> Vec<Item> {
         let status = status_line(bytes).filter(|line| !line.starts_with("100"));
-        let Some((status, (number, access))) = status.and_then(|status| Some((status, self.open.take()?))) else {
+        let Some((status, (number, access, key_call))) = status.and_then(|status| Some((status, self.open.take()?)))
+        else {
             return vec![self.rest_of_answer(bytes)];
         };
         // Any other status is the server's decision about the request, such as "not found".
@@ -69,7 +96,6 @@ impl Http1 {
             false => ProgramEvent::Answer { number, answer: shorten(status) },
         }];
         match access {
-            Access::Write(keys) => vec![item(bytes, Cargo::Answer { number, keys }, events)],
             Access::Watch(key) if status.starts_with("200") => {
                 self.watch = Some(key.clone());
                 events.push(ProgramEvent::Watching { key });
@@ -78,7 +104,7 @@ impl Http1 {
                 let body = (!body.is_empty()).then(|| self.rest_of_answer(body));
                 [item(head, Cargo::Other, events)].into_iter().chain(body).collect()
             }
-            _ => vec![item(bytes, Cargo::Other, events)],
+            _ => vec![item(bytes, key_call.map_or(Cargo::Other, Cargo::Answer), events)],
         }
     }
 
@@ -100,8 +126,8 @@ fn status_line(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'\r')?]).ok()
 }
 
-/// Returns the description and the access of a request. `None` if the bytes do not begin with a request.
-fn read_request(bytes: &[u8], api: Api) -> Option<Status<(Text, Access)>> {
+/// Returns `None` if the bytes do not begin with a request.
+fn read_request(bytes: &[u8], api: Api) -> Option<Status<Request>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let Status::Complete(head_bytes) = request.parse(bytes).ok()? else { return Some(Status::Partial) };
@@ -125,7 +151,7 @@ fn read_request(bytes: &[u8], api: Api) -> Option<Status<(Text, Access)>> {
             access => (format!("{method} {target}"), access),
         },
     };
-    Some(Status::Complete((shorten(&description), access)))
+    Some(Status::Complete(Request { request: shorten(&description), access, target: target.into() }))
 }
 
 /// Joins the chunks of a body. The body counts as complete once it is a JSON value, because the request of a watch may
@@ -150,6 +176,7 @@ fn access_of_json(target: &str, body: &[u8]) -> Option<Access> {
     let method = target.split('?').next()?.splitn(3, '/').nth(2)?;
     Some(match method {
         "kv/put" | "kv/deleterange" => Access::Write([bytes_of(&request["key"])?.into()].into()),
+        "kv/range" => Access::Read(bytes_of(&request["key"])?.trim_end_matches('\0').into()),
         "kv/txn" => Some(keys_of_txn(&request)).filter(|keys| !keys.is_empty()).map(|it| Access::Write(it.into()))?,
         "lock/lock" | "election/campaign" => Access::Write([format!("{}/", bytes_of(&request["name"])?).into()].into()),
         "lock/unlock" => Access::Write([bytes_of(&request["key"])?.into()].into()),

@@ -1,16 +1,23 @@
-//! Connects faults with the calls of programs. A fault adds a [`Rule`] that the connections obey, or waits for a write
+//! Connects faults with the calls of programs. A fault adds a [`Rule`] that the connections obey, or waits for a call
 //! with a [`WriteTrigger`].
 use std::{collections::BTreeMap, mem, sync::Arc, task::Waker, time::Duration};
 
 use detcd_history::Text;
+use detcd_kubernetes::Rival;
 use detcd_sim_core::{
-    faults::programs::{Action, ProgramCalls, Rule, RuleId},
+    faults::programs::{Action, CallKind, Failure, ProgramCalls, Rule, RuleId},
     monitor::trigger::{Moment, WriteTrigger},
 };
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
-use super::{Caller, valve::Cargo};
+use super::{
+    Caller,
+    valve::{Cargo, KeyCall},
+};
+
+/// A write waits this long for the change with which it is to conflict.
+const RIVAL_TIME: Duration = Duration::from_millis(50);
 
 /// The rules and the triggers of one run. Clones share their state.
 #[derive(Clone, Default)]
@@ -24,6 +31,8 @@ struct State {
     /// The waker of each open connection, by its number.
     connections: BTreeMap<u64, Waker>,
     last_number: u64,
+    /// Set if the run has Kubernetes.
+    rival: Option<Rival>,
 }
 
 /// The decision to hold back an item of a connection.
@@ -36,7 +45,7 @@ pub(super) struct Hold {
 
 struct Waiter {
     trigger: WriteTrigger,
-    /// The number of matching writes so far.
+    /// The number of matching calls so far.
     count: u64,
     /// The calls whose answer completes the trigger, each with its machine.
     calls: Vec<(Text, u64)>,
@@ -65,6 +74,10 @@ impl ProgramCalls for Interceptor {
 }
 
 impl Interceptor {
+    pub(crate) fn set_rival(&self, rival: Rival) {
+        self.0.lock().rival = Some(rival);
+    }
+
     fn wake_connections(&self) {
         let connections = mem::take(&mut self.0.lock().connections);
         connections.into_values().for_each(Waker::wake);
@@ -93,7 +106,29 @@ impl Interceptor {
         self.0.lock().rules.entry(id).and_modify(|(_, effects)| *effects += 1);
     }
 
-    /// Tells the triggers of a write or of its answer. Returns whether that has completed one of them.
+    /// Called when a rule begins to hold back this cargo.
+    pub(super) fn begin_hold(&self, id: RuleId, cargo: &Cargo) {
+        self.count_effect(id);
+        if let Cargo::Request(KeyCall { object: Some(target), .. }) = cargo {
+            let rival = self.0.lock().rival.clone();
+            rival.expect("only calls to Kubernetes have objects").touch(target, self.next_number());
+        }
+    }
+
+    /// Returns the failure with which a rule answers the call of this cargo, and counts it as an effect.
+    pub(super) fn failure<'a>(&self, caller: &Caller, cargo: &'a Cargo) -> Option<(&'a KeyCall, Failure)> {
+        let (Cargo::Request(call) | Cargo::Answer(call)) = cargo else { return None };
+        let spared = if call.is_read() { CallKind::Writes } else { CallKind::Reads };
+        self.0.lock().rules.values_mut().find_map(|(rule, effects)| {
+            let Action::Fail(failure) = rule.action else { return None };
+            let is_due = failure.is_executed == matches!(cargo, Cargo::Answer(_));
+            let hits = is_due && failure.calls != spared && caller.is_called(&rule.program) && call.has_key(&rule.key);
+            *effects += u64::from(hits);
+            hits.then_some((call, failure))
+        })
+    }
+
+    /// Tells the triggers of a request or of its answer. Returns whether that has completed one of them.
     pub(super) fn reach(&self, caller: &Caller, cargo: &Cargo) -> bool {
         let waiters = &mut self.0.lock().waiters;
         waiters.retain(|waiter| !waiter.sender.is_canceled());
@@ -136,31 +171,28 @@ fn holds_until(rule: &Rule, cargo: &Cargo, arrived: Duration) -> Option<Duration
         (Action::BatchEvents(period), Cargo::Events(_)) => {
             Some(period * (arrived.as_nanos() / period.as_nanos() + 1) as u32)
         }
-        (Action::LoseAnswers, Cargo::Answer { keys, .. }) if has_key(keys, &rule.key) => Some(Duration::MAX),
+        (Action::LoseAnswers, Cargo::Answer(call)) if !call.is_read() && call.has_key(&rule.key) => Some(Duration::MAX),
+        (Action::Conflict, Cargo::Request(call)) if call.object.is_some() && call.has_key(&rule.key) => {
+            Some(arrived + RIVAL_TIME)
+        }
         (Action::BreakWatches, Cargo::Events(_)) | (Action::HoldRenewals, Cargo::Renewal) => Some(Duration::MAX),
         _ => None,
     }
-}
-
-fn has_key(keys: &[Text], prefix: &str) -> bool {
-    keys.iter().any(|key| key.starts_with(prefix))
 }
 
 impl Waiter {
     fn reach(&mut self, caller: &Caller, cargo: &Cargo) -> bool {
         let WriteTrigger { program, moment, verb, count, key } = &self.trigger;
         match cargo {
-            Cargo::Write { number, verb: called, keys }
-                if caller.is_called(program) && verb.selects(*called) && has_key(keys, key) =>
-            {
+            Cargo::Request(call) if caller.is_called(program) && verb.selects(call.verb) && call.has_key(key) => {
                 self.count += 1;
-                // Later writes qualify too, because the one that the trigger names may never get an answer.
+                // Later calls qualify too, because the one that the trigger names may never get an answer.
                 if self.count >= *count {
-                    self.calls.push((caller.machine.clone(), *number));
+                    self.calls.push((caller.machine.clone(), call.number));
                 }
                 self.count == *count && *moment == Moment::Before
             }
-            Cargo::Answer { number, .. } => self.calls.contains(&(caller.machine.clone(), *number)),
+            Cargo::Answer(call) => self.calls.contains(&(caller.machine.clone(), call.number)),
             _ => false,
         }
     }

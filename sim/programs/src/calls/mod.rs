@@ -5,17 +5,22 @@
 //! 1. `connection` wraps the stream. It gives the bytes of both directions to `grpc` or to `http1`, which cut them into
 //!    the items of a `valve`, and describe the calls with `words`.
 //! 2. The valve passes each item on, unless a rule of the `interceptor` holds it back.
+//!    A rule may also let the `forger` answer the call with one of the `errors`.
 //! 3. A call is recorded when its item passes. So the history shows what the program has really sent and learned.
+//!    For a write, `unseen` adds the changes that the program's watches have not yet shown.
 //!
 //! A connection may carry arbitrary bytes. Traffic that cannot be parsed is left out of the history, and is still
 //! passed on unchanged.
 mod connection;
+mod errors;
+mod forger;
 mod grpc;
 mod http1;
 mod interceptor;
 mod retries;
 #[cfg(test)]
 mod tests;
+mod unseen;
 mod valve;
 mod words;
 
@@ -27,12 +32,12 @@ use std::{
     },
 };
 
-use detcd_history::{NodeNumber, ProgramEvent, Text};
+use detcd_history::{Access, NodeNumber, ProgramEvent, Text};
 use detcd_world::{executor::SimTime, net::SimStream};
 use parking_lot::Mutex;
 
 pub use self::{connection::Observed, interceptor::Interceptor};
-use self::{http1::Api, retries::Retries};
+use self::{http1::Api, retries::Retries, unseen::Unseen};
 use super::{log::Log, store::StoreLog};
 
 /// The maximum length of a call's recorded description, in characters. A longer description is truncated.
@@ -50,6 +55,7 @@ struct Shared {
     time: SimTime,
     last_number: AtomicU64,
     retries: Mutex<Retries>,
+    unseen: Mutex<Unseen>,
 }
 
 #[derive(Debug, Clone)]
@@ -70,7 +76,16 @@ impl Calls {
     pub(super) fn new(caller: Caller, log: Log, store: StoreLog, interceptor: Interceptor) -> Calls {
         let retries = Mutex::new(Retries::new(caller.retries_per_second_max));
         let time = SimTime::current();
-        Calls(Arc::new(Shared { caller, log, store, interceptor, time, last_number: AtomicU64::new(0), retries }))
+        Calls(Arc::new(Shared {
+            caller,
+            log,
+            store,
+            interceptor,
+            time,
+            last_number: AtomicU64::new(0),
+            retries,
+            unseen: Mutex::default(),
+        }))
     }
 
     /// Observes a new connection to this member.
@@ -98,10 +113,16 @@ impl Calls {
     }
 
     fn record(&self, event: ProgramEvent) {
-        let Shared { caller: Caller { machine, .. }, log, store, time, retries, .. } = &*self.0;
+        let Shared { caller: Caller { machine, .. }, log, store, time, retries, unseen, .. } = &*self.0;
         store.observe_call(machine, &event);
         let storm = retries.lock().observe(time.now(), &event);
-        log.record(machine, event);
+        let unaware = match &event {
+            ProgramEvent::Call { number, access: Access::Write(_), .. } => {
+                log.recorder().with(|record| unseen.lock().at_write(*number, &record.history))
+            }
+            _ => Vec::new(),
+        };
+        [event].into_iter().chain(unaware).for_each(|event| log.record(machine, event));
         if let Some(storm) = storm {
             log.fail(machine, format!("{machine} {storm}"));
         }

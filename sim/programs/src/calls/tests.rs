@@ -44,11 +44,25 @@ fn damaged_http_1_passes_unchanged() {
                 let has_key = |it: &&ProgramEvent| matches!(it, ProgramEvent::Call { access, .. } if *access != detcd_history::Access::Other);
                 understood += item.events.iter().filter(has_key).count();
             }
-            for piece in damaged(answer, seed) {
-                assert_eq!(Vec::from_iter(http.receives(&piece).into_iter().flat_map(|item| item.bytes)), piece);
-            }
+            let pieces = damaged(answer, seed);
+            let items = pieces.iter().chain([&Vec::new()]).flat_map(|piece| http.receives(piece)).collect::<Vec<_>>();
+            assert_eq!(Vec::from_iter(items.into_iter().flat_map(|item| item.bytes)), pieces.concat());
         }
         assert!(understood > 1_000, "{understood}");
+    });
+}
+
+#[test]
+fn an_answer_is_recorded_wherever_the_network_cuts_it() {
+    let answer = b"HTTP/1.1 201 Created\r\ncontent-length: 2\r\n\r\n{}";
+    with_calls(|calls| {
+        for at in 1..answer.len() {
+            let mut http = Http1::new(calls.clone(), "apiserver".into(), Api::Kubernetes);
+            http.sends(b"DELETE /api/v1/nodes/a HTTP/1.1\r\n\r\n");
+            let items: Vec<_> = [&answer[..at], &answer[at..]].iter().flat_map(|piece| http.receives(piece)).collect();
+            assert_eq!(items[0].events, [ProgramEvent::Answer { number: at as u64, answer: "201 Created".into() }]);
+            assert_eq!(Vec::from_iter(items.into_iter().flat_map(|item| item.bytes)), answer);
+        }
     });
 }
 

@@ -5,7 +5,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use detcd_history::{ProgramEvent, Text};
+use detcd_history::{Access, ProgramEvent, Text};
 use detcd_sim_core::monitor::trigger::Verb;
 
 #[derive(Default)]
@@ -26,6 +26,17 @@ pub struct Item {
     pub stands_until: Duration,
     /// Whether a rule has counted the item as an effect.
     pub is_counted: bool,
+    /// For the headers of HTTP/2 that a member sends, the same frame without compression.
+    pub uncompressed: Option<Bytes>,
+    /// Whether a fault has made the item.
+    pub is_forged: bool,
+}
+
+/// The direction of a valve, as the program sees it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    Sent,
+    Received,
 }
 
 /// The part of a connection within which items keep their order.
@@ -41,21 +52,44 @@ pub enum Lane {
 /// What an item means to a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cargo {
-    /// The end of the request of a write.
-    Write {
-        number: u64,
-        verb: Verb,
-        keys: Box<[Text]>,
-    },
-    /// The start of the answer to a write.
-    Answer {
-        number: u64,
-        keys: Box<[Text]>,
-    },
+    /// The end of the request of a read or a write.
+    Request(KeyCall),
+    /// The start of the answer to a read or a write.
+    Answer(KeyCall),
     /// Events of the watches of these keys.
     Events(Vec<Text>),
     Renewal,
     Other,
+}
+
+/// A call that reads or writes keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyCall {
+    pub number: u64,
+    pub verb: Verb,
+    pub keys: Box<[Text]>,
+    /// The target of the request, if it writes an object of Kubernetes that exists already.
+    pub object: Option<Text>,
+}
+
+impl KeyCall {
+    /// Returns `None` if the call neither reads nor writes keys.
+    pub fn new(number: u64, request: &str, access: &Access) -> Option<KeyCall> {
+        let (verb, keys) = match access {
+            Access::Write(keys) => (Verb::of(request), keys.clone()),
+            Access::Read(key) => (Verb::Read, [key.clone()].into()),
+            _ => return None,
+        };
+        Some(KeyCall { number, verb, keys, object: None })
+    }
+
+    pub fn is_read(&self) -> bool {
+        self.verb == Verb::Read
+    }
+
+    pub fn has_key(&self, prefix: &str) -> bool {
+        self.keys.iter().any(|key| key.starts_with(prefix))
+    }
 }
 
 impl Lane {
@@ -78,13 +112,27 @@ impl Lane {
 
 impl Item {
     pub fn new(bytes: Bytes, lane: Lane, cargo: Cargo, events: Vec<ProgramEvent>) -> Item {
-        Item { bytes, lane, cargo, events, arrived: Duration::ZERO, stands_until: Duration::ZERO, is_counted: false }
+        Item {
+            bytes,
+            lane,
+            cargo,
+            events,
+            arrived: Duration::ZERO,
+            stands_until: Duration::ZERO,
+            is_counted: false,
+            uncompressed: None,
+            is_forged: false,
+        }
     }
 }
 
 impl Valve {
     pub fn push(&mut self, item: Item) {
         self.held.push_back(item);
+    }
+
+    pub fn held(&self) -> impl Iterator<Item = &Item> {
+        self.held.iter()
     }
 
     pub fn holds_nothing(&self) -> bool {

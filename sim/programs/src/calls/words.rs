@@ -73,6 +73,9 @@ pub fn access(path: &str, message: Bytes) -> Access {
         "Campaign" => writes(message, |it: election::CampaignRequest| below(&it.name)),
         "Proclaim" => writes(message, |it: election::ProclaimRequest| of_leader(it.leader)),
         "Resign" => writes(message, |it: election::ResignRequest| of_leader(it.leader)),
+        "Range" => {
+            pb::RangeRequest::decode(message).ok().map(|it| Access::Read(text(&it.key).trim_end_matches('\0').into()))
+        }
         "LeaseGrant" => pb::LeaseGrantRequest::decode(message).ok().map(|it| Access::Grant { ttl_s: it.ttl }),
         "LeaseKeepAlive" => Some(Access::Renew),
         "Watch" => match pb::WatchRequest::decode(message).ok().and_then(|it| it.request_union) {

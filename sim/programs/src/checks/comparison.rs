@@ -56,6 +56,14 @@ impl Comparison {
         (COMPARISON, Verdict::Holds { checked, undecided: 0 })
     }
 
+    /// Returns the lines that quote the errors which the programs have printed only in this run.
+    pub fn new_errors(&self, log: &Log) -> Option<String> {
+        let reference = self.reference.as_ref().ok()?;
+        let errors = log.recorder().with(|record| reference.new_errors(&record.history, &self.machines));
+        (!errors.is_empty())
+            .then(|| format!("\n  errors that no run without faults has:\n    {}", errors.join("\n    ")))
+    }
+
     /// Returns a line that says where a failed run first differs from the runs without faults. It repeats nothing that
     /// the text of the `failure` says.
     pub fn first_difference(&self, log: &Log, failure: &str) -> Option<String> {

@@ -1,11 +1,14 @@
 //! Judges a user's programs by the history of a run, without any code in the programs.
 //!
 //! - `outcome` sums up what the programs have achieved, and `reference` compares that with runs without faults.
-//! - `places` lists the writes and watches of a run without faults, at which a search then injects its faults.
+//! - `places` lists the calls and watches of a run without faults, at which a search then injects its faults.
 //!   `files` adds the operations on files.
 //! - `operations` checks the calls to a store that programs have printed.
 //! - `keys` has the checks that a scenario states about keys.
+//! - `activity` says in words what the programs have done, and `errors` finds the errors that they have printed.
 //! - `met` tells which faults the programs have met.
+mod activity;
+mod errors;
 mod files;
 mod keys;
 mod met;
@@ -18,11 +21,12 @@ mod reference;
 mod tests;
 
 pub use self::{
+    activity::Activity,
     files::FilePlace,
     keys::KeyState,
     met::{Met, met},
     operations::{HISTORY, check_printed_history, printed_history},
     outcome::Outcome,
-    places::{Places, ProgramPlaces, WatchPlace, WritePlace},
+    places::{CallPlace, Places, ProgramPlaces, WatchPlace},
     reference::{Difference, Reference},
 };

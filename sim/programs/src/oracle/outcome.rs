@@ -11,6 +11,8 @@ use detcd_history::{
 use detcd_sim_core::scenario::programs::Machines;
 use serde::{Deserialize, Serialize};
 
+use super::errors;
+
 /// All times are nanoseconds since the start of the run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
@@ -24,6 +26,8 @@ pub struct Outcome {
     pub(super) end: u64,
     /// Whether a program has been started more than once.
     pub(super) has_restarts: bool,
+    /// The patterns of the errors that the programs have printed.
+    pub(super) errors: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -110,6 +114,7 @@ impl Outcome {
             reader.observe(stamped, Some(usize::from(stamped.at.0 >= late.midpoint(end))), machines);
         }
         let Reader { mut outcome, live, watches, .. } = reader;
+        outcome.errors = errors::printed(history, machines).into_iter().map(|error| error.pattern).collect();
         for watch @ (program, key) in open_early.keys() {
             let work = outcome.programs.entry((*program).clone()).or_default();
             work.late_watches.insert(key.clone());

@@ -1,5 +1,5 @@
-//! Lists the places at which a fault can hit a program: its writes, its watches, its leases and its files.
-use std::collections::BTreeMap;
+//! Lists the places at which a fault can hit a program: its reads, writes, watches, leases and files.
+use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
     Access, Change, ChangeKind, Event, ProgramEvent, Remark, Stamped, Text, family_of, without_random_words,
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::FilePlace;
 
-/// A search aims at no more than this many writes that change similar keys in the same way.
+/// A search aims at no more than this many calls that read similar keys, or change them in the same way.
 const ROUNDS_MAX: usize = 3;
 
 /// The places of each program, by its name.
@@ -20,7 +20,8 @@ pub struct Places(pub BTreeMap<String, ProgramPlaces>);
 pub struct ProgramPlaces {
     /// The time of the program's first call. `None` if it makes none.
     pub first_call_ms: Option<u64>,
-    pub writes: Vec<WritePlace>,
+    pub writes: Vec<CallPlace>,
+    pub reads: Vec<CallPlace>,
     pub watches: Vec<WatchPlace>,
     /// The time at which the program first renews a lease.
     pub first_renewal_ms: Option<u64>,
@@ -33,13 +34,15 @@ pub struct ProgramPlaces {
 
 /// The `count`th call of the program with this verb and a key that begins with `key`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct WritePlace {
+pub struct CallPlace {
     pub verb: Verb,
     pub key: String,
     pub count: u64,
-    /// The number of earlier places that change the same family of keys in the same way.
+    /// The number of earlier places that read the same family of keys, or change it in the same way.
     pub round: usize,
     pub at_ms: u64,
+    /// Whether the call replaces a whole object of Kubernetes, which fails if that has changed since it was read.
+    pub is_update: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -56,6 +59,8 @@ struct Seen<'a> {
     places: ProgramPlaces,
     calls: Vec<WriteCall<'a>>,
     rounds: BTreeMap<(String, Verb, ChangeKind), usize>,
+    /// The keys of all reads.
+    reads: Vec<&'a Text>,
 }
 
 struct WriteCall<'a> {
@@ -63,12 +68,14 @@ struct WriteCall<'a> {
     number: u64,
     verb: Verb,
     keys: &'a [Text],
+    is_update: bool,
 }
 
 impl Places {
     /// Finds the places in the first `until_ms` after the set-up of a run. Their times also count from then.
     pub fn of(history: &[Stamped], machines: &Machines, until_ms: u64) -> Places {
         let mut all: BTreeMap<&String, Seen> = BTreeMap::new();
+        let mut volatile = BTreeSet::new();
         let ready = history.iter().rfind(|it| matches!(it.event, Event::Note { text: Remark::Ready, .. }));
         let begin = ready.map_or(0, |ready| ready.at.0);
         let is_past = |it: &Stamped| {
@@ -87,9 +94,11 @@ impl Places {
                 Event::Changed { change, .. } if !change.is_volatile => {
                     all.values_mut().for_each(|seen| seen.changed(at_ms, change));
                 }
+                Event::Changed { change, .. } => drop(volatile.insert(&*change.key)),
                 _ => {}
             }
         }
+        all.values_mut().for_each(|seen| seen.places.reads.retain(|read| !volatile.contains(read.key.as_str())));
         Places(all.into_iter().map(|(program, seen)| (program.clone(), seen.places)).collect())
     }
 
@@ -97,9 +106,14 @@ impl Places {
     pub fn keep_common(&mut self, other: &Places) {
         self.0.retain(|program, own| {
             let Some(other) = other.0.get(program) else { return false };
-            let reaches = |it: &WritePlace, own: &WritePlace| it.is_like(own.verb, &own.key) && it.count >= own.count;
+            let reaches = |it: &CallPlace, own: &CallPlace| it.is_like(own.verb, &own.key) && it.count >= own.count;
             own.writes.retain(|own| other.writes.iter().any(|it| reaches(it, own)));
-            own.watches.retain(|own| other.watches.iter().any(|it| it.key == own.key));
+            own.reads.retain(|own| other.reads.iter().any(|it| reaches(it, own)));
+            own.watches.retain_mut(|own| {
+                let Some(other) = other.watches.iter().find(|it| it.key == own.key) else { return false };
+                own.first_event_ms = own.first_event_ms.map(|at_ms| at_ms.min(other.first_event_ms.unwrap_or(at_ms)));
+                true
+            });
             own.files.retain(|own| other.files.iter().any(|it| it.is(own.operation, &own.path)));
             // Watches are opened side by side, so their order is luck, too.
             own.watches.sort_by(|one, next| one.key.cmp(&next.key));
@@ -108,7 +122,7 @@ impl Places {
     }
 }
 
-impl WritePlace {
+impl CallPlace {
     fn is_like(&self, verb: Verb, key: &str) -> bool {
         self.verb == verb && self.key == key
     }
@@ -122,10 +136,18 @@ impl<'a> Seen<'a> {
                 places.first_call_ms.get_or_insert(at_ms);
                 match access {
                     Access::Write(keys) => {
-                        self.calls.push(WriteCall { machine, number: *number, verb: Verb::of(request), keys })
+                        let is_update = request.starts_with("update ");
+                        self.calls.push(WriteCall {
+                            machine,
+                            number: *number,
+                            verb: Verb::of(request),
+                            keys,
+                            is_update,
+                        });
                     }
                     Access::Grant { ttl_s } => places.ttl_s = places.ttl_s.max(*ttl_s.max(&0) as u64),
                     Access::Renew => places.first_renewal_ms = places.first_renewal_ms.or(Some(at_ms)),
+                    Access::Read(key) => self.read(at_ms, key),
                     Access::Watch(_) | Access::Other => {}
                 }
             }
@@ -143,6 +165,17 @@ impl<'a> Seen<'a> {
         }
     }
 
+    fn read(&mut self, at_ms: u64, read: &'a Text) {
+        self.reads.push(read);
+        let key = before_random(&without_random_words(read)).to_owned();
+        let family = family_of(&key);
+        let round = self.places.reads.iter().filter(|other| family_of(&other.key) == family).count();
+        if round < ROUNDS_MAX {
+            let count = self.reads.iter().filter(|other| other.starts_with(&key)).count() as u64;
+            self.places.reads.push(CallPlace { verb: Verb::Read, key, count, round, at_ms, is_update: false });
+        }
+    }
+
     fn changed(&mut self, at_ms: u64, change: &Change) {
         for watch in self.places.watches.iter_mut().filter(|watch| change.key.starts_with(&watch.key)) {
             watch.first_event_ms.get_or_insert(at_ms);
@@ -151,7 +184,7 @@ impl<'a> Seen<'a> {
         let Some(call) = self.calls.iter().rposition(|call| call.machine == machine && call.number == *number) else {
             return;
         };
-        let WriteCall { verb, keys, .. } = self.calls[call];
+        let WriteCall { verb, keys, is_update, .. } = self.calls[call];
         let Some(written) = keys.iter().find(|key| change.key.starts_with(&***key)) else { return };
         let stable = before_random(&change.name);
         let key = if written.len() < stable.len() { written } else { stable };
@@ -162,7 +195,7 @@ impl<'a> Seen<'a> {
         let earlier = self.calls[..=call].iter().filter(|call| verb.selects(call.verb));
         let count = earlier.filter(|call| call.keys.iter().any(|other| other.starts_with(key))).count() as u64;
         if self.places.writes.iter().all(|write| !write.is_like(verb, key) || write.count != count) {
-            self.places.writes.push(WritePlace { verb, key: key.to_owned(), count, round: *rounds, at_ms });
+            self.places.writes.push(CallPlace { verb, key: key.to_owned(), count, round: *rounds, at_ms, is_update });
             *rounds += 1;
         }
     }

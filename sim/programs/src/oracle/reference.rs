@@ -12,11 +12,14 @@
 //! - After a restart, it does not open a watch that it opens only on demand, as controller-runtime does.
 use std::collections::BTreeSet;
 
-use detcd_history::{Nanos, family_of};
-use detcd_sim_core::monitor::trigger::begins_with;
+use detcd_history::{Nanos, Stamped, family_of};
+use detcd_sim_core::{monitor::trigger::begins_with, scenario::programs::Machines};
 use serde::{Deserialize, Serialize};
 
-use super::outcome::{KeyHistory, Outcome, Work};
+use super::{
+    errors,
+    outcome::{KeyHistory, Outcome, Work},
+};
 
 /// A program is restless if it makes more than this many times the calls that it makes without faults, plus
 /// `CALLS_TOLERATED`.
@@ -80,6 +83,13 @@ impl Reference {
         let (at, name) = late.last()?;
         let others = if late.len() > 1 { format!(" and {} more", late.len() - 1) } else { String::new() };
         Some(format!("{name}{others}, because of a change at {} without faults; raise run_ms", Nanos(*at)))
+    }
+
+    /// Returns a line for each of the first errors that the programs print in this run, but not without faults.
+    pub fn new_errors(&self, history: &[Stamped], machines: &Machines) -> Vec<String> {
+        let mut errors = errors::printed(history, machines);
+        errors.retain(|error| self.0.iter().all(|outcome| !outcome.errors.contains(&error.pattern)));
+        errors::lines(&errors)
     }
 
     /// Returns the first difference of a key. If the run has ended early, only what is overdue counts as missing.

@@ -134,3 +134,33 @@ fn watches_come_back_and_calls_calm_down() {
     check("35 call", &["35 call"; 110].join(", "), "");
     check("35 call", &["35 call"; 111].join(", "), "a does not calm down");
 }
+
+fn history(events: impl IntoIterator<Item = ProgramEvent>) -> Vec<Stamped> {
+    let stamp =
+        |(sequence, what)| Stamped { at: Nanos(0), sequence, event: Event::Program { program: "a".into(), what } };
+    (0..).zip(events).map(stamp).collect()
+}
+
+#[test]
+fn only_errors_that_no_run_without_faults_prints_are_new() {
+    let machines = [("a".to_owned(), "a".to_owned())].into();
+    let prints = |lines: &[&str]| history(lines.iter().map(|line| ProgramEvent::Printed { line: (*line).into() }));
+    let calm = Outcome::of(&prints(&["12:00 ERROR no metrics"]), &machines);
+    let run = prints(&["13:07 ERROR no metrics", "fine", "NotFoundError: job 1", "NotFoundError: job 2"]);
+    let errors = Reference([Outcome::default(), calm]).new_errors(&run, &machines);
+    assert_eq!(errors, ["0.000000s a prints: NotFoundError: job 1 (2 times)"]);
+}
+
+#[test]
+fn the_first_three_reads_of_similar_keys_are_places() {
+    let read = |key: &str| ProgramEvent::Call {
+        number: 1,
+        peer: "n1".into(),
+        request: "".into(),
+        access: Access::Read(key.into()),
+    };
+    let history = history(["jobs/1", "jobs/2", "jobs/1", "jobs/3", "jobs/"].map(read));
+    let places = Places::of(&history, &[("a".to_owned(), "a".to_owned())].into(), 1);
+    let reads: Vec<_> = places.0["a"].reads.iter().map(|read| (read.key.as_str(), read.count, read.round)).collect();
+    assert_eq!(reads, [("jobs/1", 1, 0), ("jobs/2", 1, 1), ("jobs/1", 2, 2), ("jobs/", 5, 0)]);
+}

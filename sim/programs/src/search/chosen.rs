@@ -5,7 +5,7 @@
 use std::fmt;
 
 use detcd_sim_core::{
-    faults::{self, Cut, Links},
+    faults::{self, Cut, Links, Shape, programs::Failure},
     fields::Span,
     monitor::target::{Role, Target},
     scenario::{Cue, FaultEntry, Timing, programs::SearchedKind},
@@ -45,17 +45,37 @@ pub(super) enum Action {
     LoseAnswer {
         key: Option<String>,
     },
+    FailCall {
+        key: String,
+        failure: Failure,
+    },
+    Conflict {
+        key: String,
+    },
     ExpireLease,
     Compact {
         writes: u64,
     },
     Kill,
+    Stop,
     PowerLoss,
+    /// A power loss that keeps nothing which was not synced.
+    CleanPowerLoss,
     Pause,
     /// Isolates the target from the members or the other servers and, with `is_total`, from all other machines too.
     Partition {
         is_total: bool,
     },
+    /// Cuts only the links to the target or, without `is_inbound`, only those from it.
+    OneWayPartition {
+        is_inbound: bool,
+    },
+    StallDisk,
+    FsyncError {
+        path: String,
+    },
+    WriteErrors,
+    DiskFull,
 }
 
 /// The target of a fault.
@@ -84,9 +104,16 @@ impl Action {
             Action::ExpireLease => SearchedKind::ExpireLease,
             Action::Compact { .. } => SearchedKind::Compact,
             Action::Kill => SearchedKind::Kill,
-            Action::PowerLoss => SearchedKind::PowerLoss,
+            Action::FailCall { .. } => SearchedKind::FailCall,
+            Action::Conflict { .. } => SearchedKind::Conflict,
+            Action::Stop => SearchedKind::Stop,
+            Action::PowerLoss | Action::CleanPowerLoss => SearchedKind::PowerLoss,
             Action::Pause => SearchedKind::Pause,
-            Action::Partition { .. } => SearchedKind::Partition,
+            Action::Partition { .. } | Action::OneWayPartition { .. } => SearchedKind::Partition,
+            Action::StallDisk => SearchedKind::SlowFsync,
+            Action::FsyncError { .. } => SearchedKind::FsyncError,
+            Action::WriteErrors => SearchedKind::IoError,
+            Action::DiskFull => SearchedKind::DiskFull,
         }
     }
 
@@ -102,12 +129,29 @@ impl Action {
             Action::Compact { writes } => Box::new(faults::Compact { writes: span(writes) }),
             Action::Kill => Box::new(faults::Kill::default()),
             Action::PowerLoss => Box::new(faults::PowerLoss { torn: true }),
+            Action::CleanPowerLoss => Box::new(faults::PowerLoss { torn: false }),
+            Action::FailCall { key, failure } => Box::new(faults::FailCall { key, failure }),
+            Action::Conflict { key } => Box::new(faults::Conflict { key }),
+            Action::Stop => Box::new(faults::Stop::default()),
+            Action::StallDisk => Box::new(faults::SlowFsync::STALLED),
+            Action::FsyncError { path } => Box::new(faults::FsyncError::of_program(path)),
+            Action::WriteErrors => Box::new(faults::IoError::of_program()),
+            Action::DiskFull => Box::new(faults::DiskFull::of_program()),
+            Action::OneWayPartition { is_inbound } => {
+                let shape = if is_inbound { Shape::OneWayIn } else { Shape::OneWayOut };
+                Box::new(faults::Partition { cut: Cut { shape, ..Cut::ISOLATE } })
+            }
             Action::Pause => Box::new(faults::Pause::default()),
             Action::Partition { is_total } => {
                 let links = if is_total { Links::All } else { Links::Nodes };
                 Box::new(faults::Partition { cut: Cut { links, ..Cut::ISOLATE } })
             }
         }
+    }
+
+    /// Selects from the fields that the fault itself lists.
+    fn listed_fields(&self, is_set: impl Fn(&(&'static str, Value)) -> bool) -> Vec<(&'static str, Value)> {
+        self.build().to_toml().into_iter().filter(is_set).collect()
     }
 
     /// The fields that are set, as a scenario file has them.
@@ -118,11 +162,23 @@ impl Action {
                 key.iter().map(key_field).chain(lag_ms.map(|lag_ms| ("lag_ms", number(lag_ms)))).collect()
             }
             Action::BatchWatch { key, period_ms } => vec![key_field(key), ("period_ms", number(*period_ms))],
-            Action::BreakWatch { key } => vec![key_field(key)],
+            Action::BreakWatch { key } => Vec::from_iter((!key.is_empty()).then(|| key_field(key))),
             Action::LoseAnswer { key } => key.iter().map(key_field).collect(),
             Action::Compact { writes } => vec![("writes", number(*writes))],
             Action::Partition { is_total } => Vec::from_iter(is_total.then(|| ("links", "all".into()))),
-            Action::ExpireLease | Action::Kill | Action::PowerLoss | Action::Pause => Vec::new(),
+            Action::OneWayPartition { .. } => self.listed_fields(|(name, _)| *name == "shape"),
+            Action::FailCall { .. } => self.listed_fields(|(_, value)| *value != Value::Boolean(false)),
+            Action::Conflict { .. }
+            | Action::CleanPowerLoss
+            | Action::StallDisk
+            | Action::FsyncError { .. }
+            | Action::WriteErrors => self.listed_fields(|_| true),
+            Action::ExpireLease
+            | Action::Kill
+            | Action::Stop
+            | Action::PowerLoss
+            | Action::Pause
+            | Action::DiskFull => Vec::new(),
         }
     }
 }
@@ -206,7 +262,10 @@ impl fmt::Display for Fault {
             Start::When { trigger, from_ms: 0 } => write!(f, "{trigger}")?,
             Start::When { trigger, from_ms } => write!(f, "{trigger}, from {:.1} s on", seconds(*from_ms))?,
         }
-        write!(f, ", for {:.1} s", seconds(self.duration_ms))?;
+        match self.duration_ms {
+            ..100 => write!(f, ", for {} ms", self.duration_ms)?,
+            _ => write!(f, ", for {:.1} s", seconds(self.duration_ms))?,
+        }
         let mut fields = self.details();
         if let Start::When { trigger, .. } = &self.start {
             let repeats_target = |by: &String| matches!(&self.on, On::Program(name, _) if name == by);

@@ -86,6 +86,21 @@ const NO_PLACES: &str = "the search has found no place for a fault, because with
     to etcd, write no object of Kubernetes, and keep no data of their own. `run --seed 0 --log programs=info` shows \
     what they print";
 
+const IDLE: &str = "the programs may not have done their work, because without faults they change only the objects \
+    that the steps have applied. If that is all their work, add a check that confirms its result";
+
+/// An operator whose handlers all fail may still write to the object that it handles, as kopf does to store the error.
+fn is_idle(scenario: &Scenario, survey: &Survey) -> bool {
+    let programs = &scenario.programs;
+    let has_checks = !programs.key_checks.is_empty() || !programs.patterns.is_empty();
+    let has_steps = programs.kubernetes.as_ref().is_some_and(|kubernetes| !kubernetes.steps.is_empty());
+    has_steps && !survey.activity.has_own_keys && !has_checks
+}
+
+fn with_activity(why: &str, Survey { activity, .. }: &Survey) -> String {
+    if activity.is_empty() { why.into() } else { format!("{why}\n{activity}") }
+}
+
 /// Returns the reason why a search with this list of faults would prove nothing.
 fn obstacle(scenario: &Scenario, survey: &Survey, list: &[Faults]) -> Option<String> {
     let is_searched = |name| scenario.programs.search.iter().any(|search| search.on.contains(name));
@@ -96,11 +111,12 @@ fn obstacle(scenario: &Scenario, survey: &Survey, list: &[Faults]) -> Option<Str
              in it must capture the host name or the address of a machine",
             program.name
         )),
-        None => list.is_empty().then(|| NO_PLACES.into()),
+        None if list.is_empty() => Some(with_activity(NO_PLACES, survey)),
+        None => is_idle(scenario, survey).then(|| with_activity(IDLE, survey)),
     }
 }
 
-/// Lists the faults of a search, each with its seed.
+/// Says what the programs do without faults, and lists the faults of a search, each with its seed.
 ///
 /// # Errors
 /// Fails if a run without faults does not hold, or shows no place for a fault or no leader.
@@ -111,7 +127,12 @@ pub fn describe(scenario: &Scenario, run: Runner) -> Result<String, String> {
         return Err(why);
     }
     let lines = (1..).zip(&list).map(|(seed, faults)| format!("{seed:>4}  {faults}\n"));
-    Ok(lines.chain([format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1)]).collect())
+    let activity = (!survey.activity.is_empty()).then(|| format!("{}\n", survey.activity));
+    Ok(activity
+        .into_iter()
+        .chain(lines)
+        .chain([format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1)])
+        .collect())
 }
 
 /// Returns the scenario without its search, and with the `chosen` faults if there are any. Its text says the same.

@@ -2,7 +2,9 @@
 //!
 //! The power fails at each kind of operation on a file: first while the program serves, then during its first start,
 //! and then while it recovers from an earlier power loss. In a scenario without members, each server is also killed,
-//! paused and cut off.
+//! paused and cut off, and its disk stalls, fails and fills up.
+use std::cmp::Reverse;
+
 use detcd_history::FileOperation;
 use detcd_sim_core::{
     monitor::{
@@ -26,6 +28,12 @@ const START_MS: u64 = 1_000;
 const LEAD_MS: u64 = 200;
 /// The power fails at each of this many first fsyncs of a file, and of a recovery.
 const FIRST_SYNCS: usize = 4;
+/// A stalled disk loses its power this long after the fsync at which the stall is aimed.
+const STALL_MS: u64 = 300;
+/// The disk stalls at this many kinds of files. Most stores have a log and a file of data.
+const STALLED_FILES: usize = 2;
+/// The time from the start of a disk's errors to the restart of its machine.
+const ERRORS_MS: u64 = 2_000;
 /// In a series, one fault begins in each interval of this length.
 const INTERVAL_MS: u64 = 2_000;
 
@@ -52,11 +60,21 @@ fn stores<'a>(scenario: &'a Scenario, places: &'a Places) -> Vec<Store<'a>> {
     scenario.programs.all.iter().filter(is_searched).filter_map(store).collect()
 }
 
-/// Returns the faults that each aim at one place. A store is judged by the writes that it has acknowledged, so the
-/// faults that hit it while it serves come first. A recovery comes last, because it takes two faults to hit one.
+/// Returns the faults that each aim at one place, ordered by the bugs of `reports/known-bugs.md` that they have found.
+/// A store is judged by the writes that it has acknowledged, so the power losses while it serves come first. They have
+/// found etcd's bugs 14685 and 17780, and that of DuckDB. The stall finds etcd's bug 14370, and the first start its bug
+/// 12578. The other faults have found none of these bugs.
 pub(super) fn list(scenario: &Scenario, places: &Places) -> Vec<Faults> {
     let stores = stores(scenario, places);
-    let tiers = [Store::while_serving, Store::outages, Store::in_first_start, Store::in_recovery];
+    let tiers = [
+        Store::while_serving,
+        Store::in_stall,
+        Store::in_first_start,
+        Store::outages,
+        Store::in_recovery,
+        Store::disk_errors,
+        Store::partial_partitions,
+    ];
     tiers.into_iter().flat_map(|tier| stores.iter().flat_map(tier)).collect()
 }
 
@@ -113,13 +131,70 @@ impl Store<'_> {
         places.sort_by_key(|place| !is_sync(place));
         let mut faults = Vec::new();
         for place in places {
-            let times = self.later_times(place);
-            let from_ms = times[times.len() / 2].saturating_sub(LEAD_MS);
+            let from_ms = self.middle_ms(place).saturating_sub(LEAD_MS);
             for on in self.targets() {
                 faults.extend(moments(place).iter().map(|moment| self.when(&on, trigger(*moment, place, 1), from_ms)));
             }
         }
         faults.into_iter().map(Faults::from).collect()
+    }
+
+    /// Returns the files that are synced while the program serves.
+    fn synced_files(&self) -> impl Iterator<Item = &FilePlace> {
+        self.places
+            .files
+            .iter()
+            .filter(|place| !self.has_members && is_sync(place) && !self.later_times(place).is_empty())
+    }
+
+    /// Returns the time of an operation in the middle of those that come after the program's start.
+    fn middle_ms(&self, place: &FilePlace) -> u64 {
+        let times = self.later_times(place);
+        times[times.len() / 2]
+    }
+
+    /// The disk hangs at an fsync of one of the files that are synced most, and never gets to complete it. An fsync is
+    /// short, so only this shows reliably that a store acknowledges a write before its fsync has returned.
+    fn in_stall(&self) -> Vec<Faults> {
+        let mut places: Vec<_> = self.synced_files().collect();
+        places.sort_by_key(|place| Reverse(place.times_ms.len()));
+        let on = self.targets().pop().expect("a store has a target");
+        let faults = |place| {
+            let at_ms = self.middle_ms(place);
+            let stall = self.when(&on, trigger(Moment::Before, place, 1), at_ms.saturating_sub(LEAD_MS));
+            let stall = Fault { action: Action::StallDisk, duration_ms: LEAD_MS + 2 * STALL_MS, ..stall };
+            Faults(vec![stall, self.at(Action::CleanPowerLoss, &on, at_ms + STALL_MS, DOWN_MS)])
+        };
+        places.into_iter().take(STALLED_FILES).map(faults).collect()
+    }
+
+    /// A store may refuse all work after an error of its disk, until an operator restarts it. So each error is followed
+    /// by a kill.
+    fn disk_errors(&self) -> Vec<Faults> {
+        let on = On::named(&self.program.instance(1));
+        let then_kill = |action, at_ms| {
+            Faults(vec![self.at(action, &on, at_ms, ERRORS_MS), self.at(Action::Kill, &on, at_ms + ERRORS_MS, DOWN_MS)])
+        };
+        let syncs = self.synced_files().map(|place| {
+            then_kill(Action::FsyncError { path: place.path.clone() }, self.middle_ms(place).saturating_sub(LEAD_MS))
+        });
+        let at_ms = self.started_ms().max(self.run_ms / 2);
+        let writes_later = !self.has_members && self.places.files.iter().any(|it| !self.later_times(it).is_empty());
+        let others = [Action::DiskFull, Action::WriteErrors].into_iter().filter(|_| writes_later);
+        syncs.chain(others.map(|action| then_kill(action, at_ms))).collect()
+    }
+
+    /// Returns the partitions besides those of `outages`: a follower is cut off, and the leader in only one direction.
+    fn partial_partitions(&self) -> Vec<Faults> {
+        if self.has_members || self.places.listening_ms.is_none() || self.program.count < 2 {
+            return Vec::new();
+        }
+        let at_ms = self.started_ms().max(self.run_ms / 2);
+        let follower = self.program.leader.as_ref().map(|_| On::Program(self.program.name.clone(), Role::Follower));
+        let follower = follower.map(|on| self.at(Action::Partition { is_total: false }, &on, at_ms, OUTAGE_MS));
+        let one_way = [true, false]
+            .map(|is_inbound| self.at(Action::OneWayPartition { is_inbound }, &self.targets()[0], at_ms, OUTAGE_MS));
+        follower.into_iter().chain(one_way).map(Faults::from).collect()
     }
 
     fn outages(&self) -> Vec<Faults> {

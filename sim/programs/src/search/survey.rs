@@ -8,7 +8,7 @@ use std::{
 };
 
 use detcd_history::{Ending, Event, ProgramEvent, Remark, Stamped};
-use detcd_oracle::checkers::Verdict;
+use detcd_oracle::{checkers::Verdict, describe};
 use detcd_sim_core::{monitor::watchdog::Abort, scenario::Scenario};
 use serde::{Deserialize, Serialize};
 use toml::Table;
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     PROGRAMS,
-    oracle::{Outcome, Places, Reference},
+    oracle::{Activity, Outcome, Places, Reference},
 };
 
 /// The environment variable that names a folder in which the processes of one command share their surveys.
@@ -45,6 +45,8 @@ pub(super) struct Survey {
     pub places: Places,
     /// The programs of which a machine has been the leader.
     pub with_leader: BTreeSet<String>,
+    /// What the searched programs have done in the first run.
+    pub activity: Activity,
 }
 
 impl Survey {
@@ -76,13 +78,15 @@ impl Survey {
         Ok(survey)
     }
 
-    fn make(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
+    pub(super) fn make(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
         let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
         calm.programs.compare = None;
         let machines = calm.programs.tested_machines();
         let mut with_leader = BTreeSet::new();
+        let mut activity = None;
         let mut observe = |seed| {
             let run = run(&calm, seed);
+            activity.get_or_insert_with(|| Activity::of(&run.history, &calm.programs));
             with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
             let date =
                 if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
@@ -95,7 +99,12 @@ impl Survey {
         let (first, mut places) = observe(SEEDS[0])?;
         let (second, other_places) = observe(SEEDS[1])?;
         places.keep_common(&other_places);
-        Ok(Survey { reference: Reference([first, second]), places, with_leader })
+        Ok(Survey {
+            reference: Reference([first, second]),
+            places,
+            with_leader,
+            activity: activity.unwrap_or_default(),
+        })
     }
 }
 
@@ -130,6 +139,20 @@ fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
             _ => false,
         };
         let crashes = run.history.iter().filter(|stamped| is_crash(&stamped.event)).count();
-        (crashes > CRASHES_MAX).then(|| format!("{machine} exits with an error {crashes} times"))
+        (crashes > CRASHES_MAX)
+            .then(|| format!("{machine} exits with an error {crashes} times{}", last_lines(run, &machine)))
     })
+}
+
+/// Quotes the lines that a machine has printed last before its first exit.
+fn last_lines(run: &CalmRun, machine: &str) -> String {
+    const LINES_SHOWN: usize = 5;
+    let own = run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Program { program, what } if **program == *machine => Some((what, &stamped.event)),
+        _ => None,
+    });
+    let first_life = own.take_while(|(what, _)| !matches!(what, ProgramEvent::Ended { .. }));
+    let lines: Vec<_> = first_life.filter(|(what, _)| matches!(what, ProgramEvent::Printed { .. })).collect();
+    let last = &lines[lines.len().saturating_sub(LINES_SHOWN)..];
+    last.iter().map(|(_, event)| format!("\n  {machine} {}", describe::event(event).1)).collect()
 }

@@ -1,5 +1,9 @@
 //! Tests the search with places and histories that are made by hand, so that no guest runs.
-use detcd_history::{Ending, Event, FileOperation, Nanos, ProgramEvent, Remark, Stamped};
+use std::sync::Arc;
+
+use detcd_history::{
+    Access, Change, ChangeKind, Ending, Event, FileOperation, Nanos, NodeNumber, ProgramEvent, Remark, Stamped,
+};
 use detcd_oracle::checkers::{Verdict, Violation};
 use detcd_sim_core::monitor::{
     trigger::Verb,
@@ -9,7 +13,7 @@ use detcd_sim_core::monitor::{
 use super::*;
 use crate::{
     PROGRAMS,
-    oracle::{FilePlace, Places, ProgramPlaces, WatchPlace, WritePlace},
+    oracle::{Activity, CallPlace, FilePlace, Places, ProgramPlaces, WatchPlace},
 };
 
 const CLIENT: &str = "run_ms = 20_000\nprograms = [{ name = 'worker', command = ['worker'] }]";
@@ -17,8 +21,8 @@ const STORE: &str =
     "run_ms = 10_000\ncluster.nodes = 0\nprograms = [{ name = 'db', command = ['db'], count = 3, leader = 'leads' }]";
 const TWO_API_SERVERS: &str = "kubernetes.api_servers = 2";
 
-const CLIENT_LIST: [&str; 20] = [
-    r#"hold_watch on worker at 0.0 s, for 20.0 s, key = "jobs/", lag_ms = 2000"#,
+const CLIENT_LIST: [&str; 24] = [
+    r#"hold_watch on worker at 2.8 s, for 17.2 s, key = "jobs/", lag_ms = 2000"#,
     "kill on worker after write to jobs/, for 1.0 s",
     "break_watch on worker at 2.8 s, for 3.0 s, key = \"jobs/\"; and compact on any at 4.3 s, for 1.0 s, writes = 1",
     r#"lose_answer on worker before write to jobs/, for 0.1 s, key = "jobs/""#,
@@ -27,17 +31,23 @@ const CLIENT_LIST: [&str; 20] = [
     "pause on worker at 5.5 s, for 7.0 s",
     "expire_lease on worker at 5.5 s, for 7.0 s",
     "expire_lease on worker at 5.5 s, for 7.0 s; and lose_answer on worker before write, from 5.5 s on, for 0.1 s",
-    r#"batch_watch on worker at 0.0 s, for 20.0 s, key = "jobs/", period_ms = 3000"#,
+    r#"fail_call on worker before write to jobs/, for 1 ms, key = "jobs/", calls = "writes", error = "internal""#,
+    r#"batch_watch on worker at 2.8 s, for 17.2 s, key = "jobs/", period_ms = 3000"#,
     r#"hold_watch on worker at 2.8 s, for 17.2 s, key = "jobs/""#,
     r#"break_watch on worker at 2.8 s, for 3.0 s, key = "jobs/""#,
     "pause on worker before write to jobs/, for 7.0 s",
+    "kill on worker after delete 2 of jobs/, for 1.0 s",
     "pause on worker after write to jobs/, for 7.0 s",
     "kill on worker before write to jobs/, for 1.0 s",
-    "kill on worker after delete 2 of jobs/, for 1.0 s",
     r#"lose_answer on worker before delete 2 of jobs/, for 0.1 s, key = "jobs/""#,
+    "fail_call on worker after write to jobs/, for 1 ms, key = \"jobs/\", calls = \"writes\", error = \"timeout\", \
+     executed = true",
+    r#"fail_call on worker before delete 2 of jobs/, for 1 ms, key = "jobs/", calls = "writes", error = "internal""#,
     "pause on worker before delete 2 of jobs/, for 7.0 s",
     "pause on worker after delete 2 of jobs/, for 7.0 s",
     "kill on worker before delete 2 of jobs/, for 1.0 s",
+    "fail_call on worker after delete 2 of jobs/, for 1 ms, key = \"jobs/\", calls = \"writes\", error = \"timeout\", \
+     executed = true",
 ];
 
 fn parse(text: &str) -> Scenario {
@@ -50,7 +60,8 @@ fn scenario(parts: &[&str], search: &str) -> Scenario {
 }
 
 fn places() -> Places {
-    let write = |verb, count, round, at_ms| WritePlace { verb, key: "jobs/".into(), count, round, at_ms };
+    let write =
+        |verb, count, round, at_ms| CallPlace { verb, key: "jobs/".into(), count, round, at_ms, is_update: false };
     let worker = ProgramPlaces {
         first_call_ms: Some(2_500),
         writes: vec![write(Verb::Write, 1, 0, 3_000), write(Verb::Delete, 2, 1, 4_000)],
@@ -74,7 +85,11 @@ fn list(scenario: &Scenario) -> Vec<String> {
 
 fn searched(scenario: &Scenario, seed: u64) -> Searched {
     let reference = Reference(Default::default());
-    choose_by(scenario, Survey { reference, places: places(), with_leader: ["db".to_owned()].into() }, seed)
+    choose_by(
+        scenario,
+        Survey { reference, places: places(), with_leader: ["db".to_owned()].into(), activity: Activity::default() },
+        seed,
+    )
 }
 
 fn mixture(scenario: &Scenario, seed: u64) -> Vec<String> {
@@ -98,6 +113,11 @@ fn a_store_is_hit_while_it_serves_then_while_it_starts_and_then_while_it_recover
             "power_loss on db/all after fsync of wal/*, from 4.8 s on, for 0.5 s",
             "power_loss on db/leader after write_file of wal/*, from 3.8 s on, for 0.5 s",
             "power_loss on db/all after write_file of wal/*, from 3.8 s on, for 0.5 s",
+            "slow_fsync on db/all before fsync of wal/*, from 4.8 s on, for 0.8 s, stalled = true; and power_loss on \
+             db/all at 5.3 s, for 0.5 s, torn = false",
+            "power_loss on db after write_file of wal/*, for 0.5 s",
+            "power_loss on db before fsync of wal/*, for 0.5 s",
+            "power_loss on db before fsync 2 of wal/*, for 0.5 s",
             "power_loss on db/leader at 5.0 s, for 3.0 s",
             "kill on db/leader at 5.0 s, for 3.0 s",
             "pause on db/leader at 5.0 s, for 3.0 s",
@@ -106,9 +126,6 @@ fn a_store_is_hit_while_it_serves_then_while_it_starts_and_then_while_it_recover
             "kill on db/all at 5.0 s, for 3.0 s",
             "pause on db/all at 5.0 s, for 3.0 s",
             "partition on db/all at 5.0 s, for 3.0 s",
-            "power_loss on db after write_file of wal/*, for 0.5 s",
-            "power_loss on db before fsync of wal/*, for 0.5 s",
-            "power_loss on db before fsync 2 of wal/*, for 0.5 s",
         ]
         .map(String::from),
     );
@@ -116,13 +133,57 @@ fn a_store_is_hit_while_it_serves_then_while_it_starts_and_then_while_it_recover
         let first = "power_loss on db-1 at 5.0 s, for 0.5 s";
         expected.push(format!("{first}; and power_loss on db-1 {trigger}, from 5.0 s on, for 0.5 s"));
     }
+    let last = [
+        r#"fsync_error on db-1 at 4.8 s, for 2.0 s, path = "wal/*"; and kill on db-1 at 6.8 s, for 0.5 s"#,
+        "disk_full on db-1 at 5.0 s, for 2.0 s; and kill on db-1 at 7.0 s, for 0.5 s",
+        r#"io_error on db-1 at 5.0 s, for 2.0 s, io = "write"; and kill on db-1 at 7.0 s, for 0.5 s"#,
+        "partition on db/follower at 5.0 s, for 3.0 s",
+        r#"partition on db/leader at 5.0 s, for 3.0 s, shape = "one_way_in""#,
+        r#"partition on db/leader at 5.0 s, for 3.0 s, shape = "one_way_out""#,
+    ];
+    expected.extend(last.map(String::from));
     assert_eq!(list(&scenario(&[STORE], "")), expected);
 }
 
 #[test]
+fn an_operator_is_first_killed_after_a_deletion_and_gets_the_errors_of_an_api_server() {
+    let call =
+        |verb, key: &str, at_ms| CallPlace { verb, key: key.into(), count: 1, round: 0, at_ms, is_update: false };
+    let update = CallPlace { is_update: true, ..call(Verb::Write, "u", 9_000) };
+    let worker = ProgramPlaces {
+        writes: vec![call(Verb::Create, "c", 8_000), update, call(Verb::Delete, "d", 9_500)],
+        reads: vec![call(Verb::Read, "quiet/", 2_500), call(Verb::Read, "r", 7_900)],
+        watches: vec![WatchPlace { key: "quiet/".into(), opened_ms: 2_600, first_event_ms: None }],
+        ..ProgramPlaces::default()
+    };
+    let scenario = scenario(&[CLIENT, TWO_API_SERVERS], "skip = ['pause', 'lose_answer']");
+    let list = faults::list(&scenario, &Places([("worker".to_owned(), worker)].into()));
+    let expected = [
+        "kill on worker after delete of d, for 1.0 s",
+        "kill on worker after create of c, for 1.0 s",
+        r#"fail_call on worker before create of c, for 1 ms, key = "c", calls = "writes", error = "internal""#,
+        "kill on worker after write to u, for 1.0 s",
+        "stop on apiserver-1 at 8.0 s, for 3.0 s; and kill on apiserver-1 at 10.0 s, for 1.0 s; and stop on \
+         apiserver-2 at 13.0 s, for 3.0 s; and kill on apiserver-2 at 15.0 s, for 1.0 s",
+        r#"fail_call on worker before write to u, for 1 ms, key = "u", calls = "writes", error = "internal""#,
+        r#"conflict on worker before write to u, for 50 ms, key = "u""#,
+        r#"fail_call on worker before delete of d, for 1 ms, key = "d", calls = "writes", error = "internal""#,
+        r#"fail_call on worker before read of r, for 1 ms, key = "r", calls = "reads", error = "internal""#,
+        r#"fail_call on worker before create of c, for 3.0 s, calls = "all", error = "overloaded""#,
+        r#"fail_call on worker before delete of d, for 3.0 s, calls = "all", error = "unavailable""#,
+        "break_watch on worker at 8.0 s, for 3.0 s",
+    ];
+    assert_eq!(Vec::from_iter(list[..expected.len()].iter().map(Faults::to_string)), expected);
+    for faults in &list {
+        let typed = with_faults(&scenario, Some(faults));
+        assert_eq!(format!("{typed:?}"), format!("{:?}", parse(&typed.text)));
+    }
+}
+
+#[test]
 fn a_skipped_kind_takes_its_companions_out_of_the_list() {
-    let scenario = scenario(&[CLIENT], "skip = ['kill', 'pause', 'compact', 'lose_answer']");
-    assert_eq!(list(&scenario), [0, 5, 7, 9, 10, 11].map(|index| CLIENT_LIST[index]));
+    let scenario = scenario(&[CLIENT], "skip = ['kill', 'pause', 'compact', 'lose_answer', 'fail_call']");
+    assert_eq!(list(&scenario), [0, 5, 7, 10, 11, 12].map(|index| CLIENT_LIST[index]));
 }
 
 #[test]
@@ -141,7 +202,7 @@ fn each_kind_is_skipped_by_its_own_name() {
 fn no_fault_begins_after_the_phase_of_faults() {
     let scenario = scenario(&[&CLIENT.replace("20_000", "4_000")], "");
     let list = list(&scenario);
-    assert_eq!(list.len(), 14, "the compaction at 4.3 s and the five items at 5.5 s are left out");
+    assert_eq!(list.len(), 18, "the compaction at 4.3 s and the five items at 5.5 s are left out");
     assert!(list.contains(&r#"break_watch on worker at 2.8 s, for 1.2 s, key = "jobs/""#.to_owned()));
 }
 
@@ -151,18 +212,18 @@ fn the_last_six_digits_of_a_seed_choose_the_faults() {
     let chosen = |seed| {
         let Searched { scenario, choice, .. } = searched(&scenario, seed);
         let names: Vec<_> = scenario.faults.into_iter().map(|entry| entry.name).collect();
-        assert_eq!(choice, Some(Choice { position: seed % 1_000_000, faults: 20 }));
+        assert_eq!(choice, Some(Choice { position: seed % 1_000_000, faults: 24 }));
         names.join(" ")
     };
-    assert_eq!([0, 1, 3, 20].map(chosen), ["", "hold_watch", "break_watch compact", "kill"]);
+    assert_eq!([0, 1, 3, 23].map(chosen), ["", "hold_watch", "break_watch compact", "kill"]);
     assert_eq!([7_000_000, 7_000_001].map(chosen), ["", "hold_watch"]);
-    assert_eq!([21, 22].map(chosen), ["pause pause-2", "pause kill kill-2"]);
+    assert_eq!([25, 26].map(chosen), ["break_watch kill hold_watch", "partition fail_call expire_lease"]);
 }
 
 #[test]
 fn a_mixture_has_two_or_three_items_of_the_list() {
     let scenario = scenario(&[CLIENT], "");
-    assert_eq!(mixture(&scenario, 24), [CLIENT_LIST[9], CLIENT_LIST[3]]);
+    assert_eq!(mixture(&scenario, 24), [CLIENT_LIST[9], CLIENT_LIST[23]]);
     assert_eq!(mixture(&scenario, 25), [CLIENT_LIST[0], CLIENT_LIST[10], CLIENT_LIST[19]]);
 }
 
@@ -211,7 +272,7 @@ fn calm_run(events: &[Event]) -> CalmRun {
 
 /// Returns the reason why the search cannot work after runs like this one.
 fn failure(scenario: &Scenario, run: impl Fn() -> CalmRun) -> Option<String> {
-    choose(scenario, 1, &|_, _| run()).expect("the scenario has a search").failure
+    Survey::make(scenario, &|_, _| run()).map_or_else(Some, |survey| choose_by(scenario, survey, 1).failure)
 }
 
 #[test]
@@ -228,6 +289,47 @@ fn an_operator_may_crash_only_twice_without_faults() {
     assert_eq!(failure_after(crash("words that end with 0"), 3), looping);
     assert_eq!(failure_after(crash("exit code 1"), 2), NO_PLACES);
     assert_eq!(failure_after(Ending::Succeeded, 3), NO_PLACES);
+}
+
+/// Returns the events with which a machine writes an object that then has this phase.
+fn writes(machine: &str, number: u64, kind: ChangeKind, key: &str, phase: &str) -> [Event; 2] {
+    let access = Access::Write([key.into()].into());
+    let call = ProgramEvent::Call { number, peer: "apiserver".into(), request: "patch".into(), access };
+    let change = Change {
+        revision: 0,
+        key: key.into(),
+        name: key.into(),
+        kind,
+        fields: [("status.phase".to_owned(), phase.to_owned())].into(),
+        difference: "".into(),
+        lease: 0,
+        writer: Some((machine.into(), number)),
+        is_volatile: false,
+    };
+    [
+        Event::Program { program: machine.into(), what: call },
+        Event::Changed { node: NodeNumber(1), change: Arc::new(change) },
+    ]
+}
+
+#[test]
+fn an_operator_that_writes_only_the_applied_objects_needs_a_check() {
+    let steps = "kubernetes.steps = [{ apply = 'db.yaml' }]";
+    let prints =
+        |line: &str| Event::Program { program: "worker".into(), what: ProgramEvent::Printed { line: line.into() } };
+    let mut events = [
+        writes("kubectl-1", 1, ChangeKind::Created, "dbs/a", "New"),
+        writes("worker", 1, ChangeKind::Updated, "dbs/a", "Failed"),
+        [prints("ERROR attempt 1"), prints("ERROR attempt 2")],
+    ]
+    .concat();
+    let activity = "Without faults:\n  worker updates dbs/a\n  dbs/a ends with status.phase = Failed\n  \
+        0.000000s worker prints: ERROR attempt 1 (2 times)";
+    assert_eq!(failure(&scenario(&[CLIENT, steps], ""), || calm_run(&events)), Some(format!("{IDLE}\n{activity}")));
+    let check = "checks = [{ kind = 'finally', key = 'dbs/', field = 'status.phase', value = 'Failed' }]";
+    assert_eq!(failure(&scenario(&[CLIENT, steps, check], ""), || calm_run(&events)), None);
+    events.extend(writes("worker", 2, ChangeKind::Created, "pods/a", "New"));
+    assert_eq!(failure(&scenario(&[CLIENT, steps], ""), || calm_run(&events)), None);
 }
 
 #[test]

@@ -92,6 +92,11 @@ impl StoreLog {
         }
     }
 
+    /// Records that a call has never reached the store, so that no change is attributed to it.
+    pub(super) fn withdraw_call(&self, machine: &Text, number: u64) {
+        self.state.lock().writes.retain(|write| write.number != number || write.machine != *machine);
+    }
+
     /// Records that the machine's process has ended, so that its writes will get no answer.
     pub(super) fn process_ended(&self, machine: &str) {
         let writes = &mut self.state.lock().writes;

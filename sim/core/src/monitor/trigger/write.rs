@@ -1,10 +1,10 @@
-//! The moment of a program's write to etcd or Kubernetes, at which a fault can strike.
+//! The moment of a program's write to etcd or Kubernetes, or of its read, at which a fault can strike.
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 /// The moment of a program's write. Its text has the form `before|after write [COUNT] [to KEY]` or
-/// `before|after create|delete [COUNT] [of KEY]`.
+/// `before|after create|delete|read [COUNT] [of KEY]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteTrigger {
     /// The name of the program that writes, or of one of its machines.
@@ -24,7 +24,7 @@ pub enum Moment {
     After,
 }
 
-/// Selects write calls. The number of a program's updates often depends on timing, so a call that creates or deletes is
+/// Selects calls. The number of a program's updates often depends on timing, so a call that creates or deletes is
 /// easier to find again among its like than among all writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Verb {
@@ -32,6 +32,7 @@ pub enum Verb {
     Write,
     Create,
     Delete,
+    Read,
 }
 
 impl Verb {
@@ -45,13 +46,17 @@ impl Verb {
     }
 
     pub fn selects(self, call: Verb) -> bool {
-        self == Verb::Write || self == call
+        self == call || (self == Verb::Write && call != Verb::Read)
     }
 }
 
 /// Each verb with its word, and with the word that comes before the key.
-const VERBS: [(Verb, &str, &str); 3] =
-    [(Verb::Write, "write", " to "), (Verb::Create, "create", " of "), (Verb::Delete, "delete", " of ")];
+const VERBS: [(Verb, &str, &str); 4] = [
+    (Verb::Write, "write", " to "),
+    (Verb::Create, "create", " of "),
+    (Verb::Delete, "delete", " of "),
+    (Verb::Read, "read", " of "),
+];
 
 impl Moment {
     /// Reads a text of the form `before|after WORD [COUNT]`, and returns its moment and its count.

@@ -8,25 +8,39 @@ pub enum SearchedKind {
     BatchWatch,
     BreakWatch,
     LoseAnswer,
+    FailCall,
+    Conflict,
     ExpireLease,
     Compact,
     Kill,
+    Stop,
     PowerLoss,
     Pause,
     Partition,
+    SlowFsync,
+    FsyncError,
+    IoError,
+    DiskFull,
 }
 
-const SEARCHED_KINDS: [(&str, SearchedKind); 10] = [
+const SEARCHED_KINDS: [(&str, SearchedKind); 17] = [
     ("hold_watch", SearchedKind::HoldWatch),
     ("batch_watch", SearchedKind::BatchWatch),
     ("break_watch", SearchedKind::BreakWatch),
     ("lose_answer", SearchedKind::LoseAnswer),
+    ("fail_call", SearchedKind::FailCall),
+    ("conflict", SearchedKind::Conflict),
     ("expire_lease", SearchedKind::ExpireLease),
     ("compact", SearchedKind::Compact),
     ("kill", SearchedKind::Kill),
+    ("stop", SearchedKind::Stop),
     ("power_loss", SearchedKind::PowerLoss),
     ("pause", SearchedKind::Pause),
     ("partition", SearchedKind::Partition),
+    ("slow_fsync", SearchedKind::SlowFsync),
+    ("fsync_error", SearchedKind::FsyncError),
+    ("io_error", SearchedKind::IoError),
+    ("disk_full", SearchedKind::DiskFull),
 ];
 
 #[derive(Debug, Clone)]
@@ -46,7 +60,7 @@ impl Search {
     /// Reads the table, if the scenario has it. `programs` may be attacked, and `default` are those that are.
     pub(super) fn read(fields: &mut Fields, programs: &[String], default: &[String]) -> Option<Search> {
         let doc = "With this table, which can be empty, the simulator finds the faults by itself. It first runs the \
-                   programs without faults, to learn their writes, watches and files. The seeds from 1 on then each \
+                   programs without faults, to learn their calls, watches and files. The seeds from 1 on then each \
                    inject one fault at one of these places, and later seeds inject mixtures. Only the last six digits \
                    of a seed choose the faults, and seed 0 has none. `--dry-run` lists the faults. The scenario cannot \
                    have `faults` of its own, and `[compare]` is turned on if it has members.";

@@ -58,6 +58,7 @@ impl Programs {
             }
             ProgramEvent::NotConnected { .. }
             | ProgramEvent::WatchBehind { .. }
+            | ProgramEvent::Unaware { .. }
             | ProgramEvent::LeaseExpired { .. }
             | ProgramEvent::Asserted { .. }
             | ProgramEvent::Disconnected { .. }

@@ -109,6 +109,7 @@ impl Lane {
             }
             ProgramEvent::Watching { .. }
             | ProgramEvent::WatchBehind { .. }
+            | ProgramEvent::Unaware { .. }
             | ProgramEvent::WatchEnded { .. }
             | ProgramEvent::LeaseExpired { .. }
             | ProgramEvent::Asserted { .. }

@@ -1,5 +1,7 @@
 //! Selects the events that explain a wrong key or a lost watch.
-use detcd_history::{Change, ChangeKind, Event, ProgramEvent, Stamped, Text, without_random_words};
+use std::collections::{BTreeMap, BTreeSet};
+
+use detcd_history::{Change, ChangeKind, Event, Fields, ProgramEvent, Stamped, Text, without_random_words};
 use detcd_oracle::describe;
 
 /// The most changes that are shown of the key.
@@ -15,13 +17,17 @@ const WATCH_EVENTS_SHOWN: usize = 6;
 /// of the last watch of these keys. `writer` is the machine that has last written them.
 pub fn of_key<'a>(history: &'a [Stamped], name: &str, writer: Option<&Text>) -> Vec<&'a Stamped> {
     let mut shown = changes(history, |change| *change.name == *name);
-    if shown.len() > CHANGES_SHOWN {
-        // The first creations and deletions say most, and the last change says what is left.
-        let last = shown.pop();
-        shown.retain(|it| matches!(&it.event, Event::Changed { change, .. } if change.kind != ChangeKind::Updated));
-        shown.truncate(CHANGES_SHOWN - 1);
-        shown.extend(last);
+    let noise = updates_of_annotations(history);
+    let last = shown.pop();
+    shown.retain(|it| !noise.contains(&it.sequence));
+    if shown.len() >= CHANGES_SHOWN {
+        // The first creations and deletions say most, with the change before each. The last change says what is left.
+        let is_update =
+            |it: &Stamped| matches!(&it.event, Event::Changed { change, .. } if change.kind == ChangeKind::Updated);
+        let says_much = |at: &usize| shown[*at..].iter().take(2).any(|it| !is_update(it));
+        shown = (0..shown.len()).filter(says_much).take(CHANGES_SHOWN - 1).map(|at| shown[at]).collect();
     }
+    shown.extend(last);
     let faults = history.iter().rev().filter_map(|stamped| match &stamped.event {
         Event::Fault { fault, on: true, .. } => Some((stamped.sequence, fault)),
         _ => None,
@@ -30,12 +36,27 @@ pub fn of_key<'a>(history: &'a [Stamped], name: &str, writer: Option<&Text>) -> 
         let is_involved = |(machine, _): &(Text, u64)| {
             Some(machine) == writer || describe::targets_of_fault(fault).any(|target| target == &**machine)
         };
-        let own = changes(history, |change| !change.is_volatile && change.writer.as_ref().is_some_and(is_involved));
+        let mut own = changes(history, |change| !change.is_volatile && change.writer.as_ref().is_some_and(is_involved));
+        own.retain(|it| !noise.contains(&it.sequence));
         let at = own.partition_point(|stamped| stamped.sequence < begin);
         shown.extend(&own[at.saturating_sub(AROUND_SHOWN)..own.len().min(at + AROUND_SHOWN)]);
     }
     shown.extend(end_of_watch(history, name));
     shown
+}
+
+/// Returns the numbers of the events that change only annotations, in which frameworks such as kopf keep their state.
+fn updates_of_annotations(history: &[Stamped]) -> BTreeSet<u64> {
+    fn others(fields: &Fields) -> impl Iterator<Item = (&String, &String)> {
+        fields.iter().filter(|(name, _)| !name.starts_with("metadata.annotations."))
+    }
+    let mut latest = BTreeMap::new();
+    let updates = history.iter().filter(|stamped| {
+        let Event::Changed { change, .. } = &stamped.event else { return false };
+        let before = latest.insert(&change.key, &change.fields).filter(|_| change.kind == ChangeKind::Updated);
+        before.is_some_and(|before| *before != change.fields && others(before).eq(others(&change.fields)))
+    });
+    updates.map(|stamped| stamped.sequence).collect()
 }
 
 fn changes(history: &[Stamped], is_meant: impl Fn(&Change) -> bool) -> Vec<&Stamped> {

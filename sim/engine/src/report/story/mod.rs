@@ -5,8 +5,9 @@
 //! - If it is about calls that contradict each other, or about a lease: these calls, and the events of the last
 //!   leaders.
 //!
-//! `programs.rs` tells what led to the failure of a user's program, with the help of `keys.rs` and `losses.rs`.
-//! `touched.rs` adds the faults that struck meanwhile, and the leases that were granted and revoked.
+//! `programs.rs` tells what led to the failure of a user's program, with the help of `causes.rs`, `keys.rs` and
+//! `losses.rs`. `touched.rs` adds the faults that struck meanwhile, and the leases that were granted and revoked.
+mod causes;
 mod keys;
 mod losses;
 mod programs;
@@ -25,6 +26,7 @@ use detcd_oracle::{
 };
 
 pub use self::{
+    causes::{Abandoned, abandoned_writes},
     losses::{LOSSES_SHOWN, Loss, is_loss, losses},
     programs::{failed_key, failed_program, is_of_program, of_programs},
 };

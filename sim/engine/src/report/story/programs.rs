@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use detcd_history::{Event, ProgramEvent, Stamped, Text};
 use detcd_programs::MARK;
 
+use super::causes;
+
 /// The number of recent turning points that are shown. Faults and changes of a holder are examples of turning points.
 const TURNS_SHOWN: usize = 10;
 /// The number of the failed program's own events that are shown in addition to the turning points.
@@ -15,8 +17,6 @@ const PRINTED_SHOWN: usize = 3;
 const CALLS_SHOWN: usize = 6;
 /// The number of the failed program's broken connections that are shown.
 const BREAKS_SHOWN: usize = 2;
-/// The number of writes without an answer that are shown.
-const ABANDONED_SHOWN: usize = 4;
 
 /// The story of the programs' failure. Empty if no program has done anything.
 pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
@@ -31,16 +31,20 @@ pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     // Connections can break by the dozen, and would crowd out the turning points.
     let is_break = |it: &&Stamped| matches!(it.event, Event::Program { what: ProgramEvent::Disconnected { .. }, .. });
     let turns = turns.chain(before.iter().rev().filter(is_own).filter(is_break).take(BREAKS_SHOWN));
-    let shown: Vec<_> = match failed_key(history) {
+    let mut shown: Vec<_> = match failed_key(history) {
         Some(key) => turns.chain(super::keys::of_key(before, key, failed)).collect(),
         None => {
             let own = before.iter().rev().filter(is_own).filter(|it| !super::is_loss(it)).take(OWN_SHOWN);
             let others = named_programs(history, before).into_iter().filter(|program| Some(*program) != failed);
             let calls = others.flat_map(|program| calls_before_turn(before, program));
-            let writes = applied_twice(before).chain(abandoned_writes(before));
-            turns.chain(own).chain(calls).chain(writes).chain(last_lines(history, before)).collect()
+            turns.chain(own).chain(calls).chain(applied_twice(before)).chain(last_lines(history, before)).collect()
         }
     };
+    shown.extend(causes::stale_views(before, &shown, failed_key(history)));
+    shown.extend(causes::failed_calls(before));
+    for write in causes::abandoned_writes(before) {
+        shown.extend([write.call, write.change].into_iter().chain(write.attempt));
+    }
     let mut numbers: BTreeSet<_> = shown.iter().map(|stamped| stamped.sequence).collect();
     let begin = numbers.first().copied().unwrap_or_default();
     numbers.extend(super::touched::faults(before, begin, None));
@@ -80,40 +84,6 @@ fn calls_before_turn<'a>(before: &'a [Stamped], program: &'a Text) -> impl Itera
     let turn = own.clone().position(|(_, what)| matches!(what, Entered { .. } | Wrote { .. })).unwrap_or(0);
     let calls = own.skip(turn).filter(|(_, what)| matches!(what, Call { .. } | Answer { .. } | CallFailed { .. }));
     calls.map(|(stamped, _)| stamped).take(CALLS_SHOWN)
-}
-
-/// Returns the last writes that have taken effect although their programs have gone on without an answer. Each has its
-/// call and its first change.
-fn abandoned_writes(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
-    let mut unanswered = BTreeMap::new();
-    let mut last_calls = BTreeMap::new();
-    for stamped in before {
-        match &stamped.event {
-            Event::Program { program, what: ProgramEvent::Call { number, .. } } => {
-                unanswered.insert((program, *number), (stamped, None));
-                last_calls.insert(program, *number);
-            }
-            Event::Program { program, what: ProgramEvent::Answer { number, .. } } => {
-                unanswered.remove(&(program, *number));
-            }
-            Event::Changed { change, .. } if !change.is_volatile => {
-                let call = change.writer.as_ref().and_then(|(program, number)| unanswered.get_mut(&(program, *number)));
-                call.into_iter().for_each(|(_, changed)| *changed = changed.or(Some(stamped)));
-            }
-            _ => {}
-        }
-    }
-    unanswered.retain(|(program, number), _| last_calls[program] > *number);
-    // A change is credited to the latest call that can have made it. If that is a retry, the first attempt may be the
-    // cause, so the unanswered call before it is shown too.
-    let mut writes = Vec::new();
-    for (&(program, number), (call, changed)) in &unanswered {
-        let attempt = unanswered.range((program, 0)..(program, number)).next_back().map(|(_, (call, _))| *call);
-        writes.extend(changed.map(|changed| (*call, changed, attempt)));
-    }
-    writes.sort_by_key(|(call, ..)| call.sequence);
-    let last = writes.into_iter().rev().take(ABANDONED_SHOWN);
-    last.flat_map(|(call, changed, attempt)| [call, changed].into_iter().chain(attempt))
 }
 
 /// If the last event is a program's `Applied` event, returns all events in which a program has applied the same thing.

@@ -2,7 +2,7 @@
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpStream,
-    thread::sleep,
+    thread::{sleep, spawn},
     time::Duration,
 };
 
@@ -26,6 +26,10 @@ pub fn take(step: &str) {
             sleep(5 * PAUSE);
         }),
         ["watch", prefix, again] => while watch(prefix).is_err() && again == "again" {},
+        ["watch-in-thread", prefix] => {
+            let prefix = prefix.to_owned();
+            spawn(move || watch(&prefix));
+        }
         ["register", key, again] => while retry(PAUSE, || register(key)) && again == "again" {},
         _ => panic!("there is no step {step:?}"),
     }
