@@ -110,8 +110,10 @@ impl Object {
     pub fn stable_fields(&self) -> Value {
         let mut value = self.value.clone();
         if self.resource() == "customresourcedefinitions" {
-            // The schemas are large, and no controller changes them.
-            value.pointer_mut("/spec/versions").map(Value::take);
+            // The schemas are large, and no controller changes them. One that all versions share is stored apart.
+            for path in ["/spec/versions", "/spec/validation"] {
+                value.pointer_mut(path).map(Value::take);
+            }
         }
         remove_counters(&mut value);
         if let Some(conditions) = value.pointer_mut("/status/conditions").filter(|it| it.is_array()) {
@@ -177,6 +179,14 @@ mod tests {
         assert_eq!(name("/registry/pods/default/job-x7k2p", json!({ "generateName": "job-" })), "pods/default/job-*");
         let of_set = json!({ "generateName": "db-", "labels": { "statefulset.kubernetes.io/pod-name": "db-0" } });
         assert_eq!(name("/registry/pods/default/db-0", of_set), "pods/default/db-0");
+    }
+
+    #[test]
+    fn the_schema_of_a_definition_does_not_count() {
+        let definition = json!({ "spec": { "scope": "Cluster", "validation": { "a": 1 }, "versions": [{ "b": 2 }] } });
+        let object = read("/registry/apiextensions.k8s.io/customresourcedefinitions/a.b.io", definition).unwrap();
+        let expected = json!({ "spec": { "scope": "Cluster", "validation": null, "versions": null } });
+        assert_eq!(object.stable_fields(), expected);
     }
 
     #[test]

@@ -87,8 +87,8 @@ mod tests {
 
     #[test]
     fn an_api_server_answers_in_its_own_words() {
-        let overloaded = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain; charset=utf-8\r\nRetry-After: 1\r\n\
-            X-Content-Type-Options: nosniff\r\nContent-Length: 43\r\nConnection: close\r\n\r\n\
+        let overloaded = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain; charset=utf-8\r\n\
+            Retry-After: 1\r\nX-Content-Type-Options: nosniff\r\nContent-Length: 43\r\nConnection: close\r\n\r\n\
             Too many requests, please try again later.\n";
         assert_eq!(of_kubernetes(CallError::Overloaded, true).to_bytes(), overloaded.as_bytes());
         let body =

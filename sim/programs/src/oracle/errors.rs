@@ -39,7 +39,10 @@ pub fn printed<'a>(history: &'a [Stamped], machines: &Machines) -> Vec<PrintedEr
 
 /// An indented line is a part of a backtrace, which may quote any code.
 fn is_error(line: &str) -> bool {
-    let is_of_klog = matches!(line.as_bytes(), [b'E' | b'F', a, b, c, d, b' ', ..] if [a, b, c, d].iter().all(|it| it.is_ascii_digit()));
+    let is_of_klog = match line.as_bytes().first_chunk::<6>() {
+        Some([b'E' | b'F', date @ .., b' ']) => date.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
     !line.starts_with([' ', '\t'])
         && !line.contains(MARK)
         && (is_of_klog || MARKS.iter().any(|mark| line.contains(mark)))

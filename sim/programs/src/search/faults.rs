@@ -194,7 +194,7 @@ impl Client<'_> {
         ranked
     }
 
-    /// Makes a fault that fails this call. Its error is one that client-go does not retry by itself, unlike 429 and 503.
+    /// Makes a fault that fails this call. Its error is neither 429 nor 503, which client-go retries by itself.
     fn fail(&self, call: &CallPlace, moment: Moment) -> Vec<Fault> {
         let is_executed = moment == Moment::After;
         let error = if is_executed { CallError::Timeout } else { CallError::Internal };

@@ -115,7 +115,10 @@ pub fn stale_views<'a>(before: &'a [Stamped], story: &[&'a Stamped], failed: Opt
     let mut told = BTreeSet::new();
     let views = views.into_iter().filter(|(.., key, current)| told.insert((*key, *current))).take(VIEWS_SHOWN);
     let shown = views.flat_map(|(_, view, key, current)| {
-        let is_current = |it: &&Stamped| matches!(&it.event, Event::Changed { change, .. } if change.revision == current && change.key == *key);
+        let is_current = |it: &&Stamped| match &it.event {
+            Event::Changed { change, .. } => change.revision == current && change.key == *key,
+            _ => false,
+        };
         before.iter().find(is_current).into_iter().chain([view])
     });
     shown.collect()
