@@ -14,9 +14,8 @@ use detcd_sim_core::{
 
 use crate::{
     commands::{
-        bench, check_history, churn,
-        common::{EXIT_USAGE, remove_surveys},
-        determinism, diff, explore, fuzz, merge, power, replay, run, serve, show, shrink, sweep,
+        bench, branches, check_history, churn, common::EXIT_USAGE, determinism, diff, explore, fuzz, merge, power,
+        replay, run, serve, show, shrink, sweep,
     },
     init,
 };
@@ -57,6 +56,9 @@ enum Command {
     Fuzz(fuzz::Args),
     Churn(churn::Args),
     Bench(bench::Args),
+    /// Make the runs that the input lists from one simulation
+    #[command(hide = true)]
+    Branches,
     /// List the bugs that --inject-bug can inject, with scenarios that find them
     ListBugs,
     /// List the built-in scenarios and their claims. Other commands accept these names in place of a file
@@ -97,7 +99,10 @@ fn suggest(error: &mut clap::Error) {
             (text(ContextKind::InvalidValue), values.clone(), ContextKind::SuggestedValue)
         }
         (ErrorKind::InvalidSubcommand, _) => {
-            let names = all.get_subcommands().map(|command| command.get_name().to_owned());
+            let names = all
+                .get_subcommands()
+                .filter(|command| !command.is_hide_set())
+                .map(|command| command.get_name().to_owned());
             (text(ContextKind::InvalidSubcommand), names.collect(), ContextKind::SuggestedSubcommand)
         }
         (ErrorKind::UnknownArgument, _) => {
@@ -148,6 +153,7 @@ pub fn main() -> ExitCode {
         Command::Fuzz(args) => fuzz::main(&args),
         Command::Churn(args) => churn::main(&args),
         Command::Bench(args) => bench::main(&args),
+        Command::Branches => branches::main(),
         Command::ListBugs => {
             print!("{}", injected_bugs::list());
             0
@@ -161,7 +167,6 @@ pub fn main() -> ExitCode {
             0
         }
     };
-    remove_surveys();
     ExitCode::from(code)
 }
 

@@ -5,8 +5,8 @@ use detcd_engine::{
     report,
     runner::{self, Plan},
 };
-use detcd_history::Nanos;
-use detcd_programs::Cores;
+use detcd_history::{Event, Nanos, ProgramEvent};
+use detcd_programs::{Cores, is_panic};
 use detcd_sim_core::run::Run;
 
 /// # Errors
@@ -18,6 +18,19 @@ pub fn check_machine(plan: &Plan, machine: &str) -> Result<(), String> {
         _ if machines.iter().any(|name| name == machine) => Ok(()),
         _ => Err(format!("--core {machine}: no program has this machine; expected one of {}", machines.join(", "))),
     }
+}
+
+/// Returns the time at which a panic of this machine has begun just before a failure. Its stack is gone afterwards.
+pub fn start_of_panic(run: &Run, machine: &str, failure: Nanos) -> Option<Nanos> {
+    const PANIC_NS_MAX: u64 = 100_000_000;
+    let recent = run.history.iter().filter(|it| it.at <= failure && failure.0 - it.at.0 < PANIC_NS_MAX);
+    let mut lines = recent.filter_map(|it| match &it.event {
+        Event::Program { program, what: ProgramEvent::Printed { line } } if **program == *machine => {
+            Some((it.at, line))
+        }
+        _ => None,
+    });
+    lines.find(|(_, line)| is_panic(line)).map(|(at, _)| at)
 }
 
 /// Repeats the run, saves the processes of the machine below `runs`, and prints how to open them.
@@ -43,8 +56,9 @@ pub fn save(plan: &Plan, run: &Run, machine: &str, at: Nanos, runs: &Path) -> Re
         return Err(format!("--core {machine}: no process runs there at {at}; choose another moment with --at"));
     }
     println!("These commands open the processes of {machine} as they are at {at}:");
-    for text in texts {
-        let text = fs::read_to_string(text).map_err(failed)?;
+    for path in texts {
+        let text = fs::read_to_string(&path).map_err(failed)?;
+        fs::remove_file(path).map_err(failed)?;
         println!("\n{}", text.trim_end().replace('\n', "\n  "));
     }
     if again.hash != run.hash {

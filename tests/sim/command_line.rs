@@ -210,6 +210,18 @@ fn a_report_of_etcds_robustness_tests_is_checked_as_a_whole() {
 }
 
 #[test]
+fn transactions_are_held_to_the_claimed_level_and_the_page_draws_their_cycle() {
+    let stale = "0 :invoke :txn [[:append 1 5]]\n0 :ok :txn [[:append 1 5]]\n1 :invoke :txn [[:r 1 nil]]
+                 1 :ok :txn [[:r 1 nil]]\n1 :invoke :txn [[:r 1 nil]]\n1 :ok :txn [[:r 1 [5]]]";
+    assert!(check_history(&["--isolation", "serializable"], stale, 0).contains("satisfies serializable"));
+    let page = folder("history-page").join("page.html");
+    let json = check_history(&["--json", "--page", &page.display().to_string()], stale, 1);
+    assert!(json.contains(r#""name":"G-single-realtime""#) && json.contains(r#""claim":"strict-serializable""#));
+    assert!(fs::read_to_string(page).expect("it was saved").contains("T1 ends before T2 begins"));
+    check_history(&["--delivery", "exactly-once"], stale, 64);
+}
+
+#[test]
 fn options_change_the_limit_and_the_initial_value() {
     let read = "0 :invoke :read nil\n0 :ok :read 0\n";
     check_history(&[], read, 1);

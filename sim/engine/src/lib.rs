@@ -4,9 +4,14 @@
 //! built on it. Each module may use the ones listed before it:
 //!
 //! 1. `plan` has everything that defines a run.
-//! 2. `runner` executes a plan. `repetition` executes it again, to see whether its guests repeat.
-//! 3. `report` shows the result.
+//! 2. `phases` lets the time of a run pass, and `spins` begins a run again if its guests need that.
+//! 3. `runner` executes a plan. `repetition` executes it again, to see whether its guests repeat. `branches` executes
+//!    several plans from one simulation.
+//! 4. `report` shows the result.
+pub mod branches;
+mod phases;
 mod plan;
 pub mod repetition;
 pub mod report;
 pub mod runner;
+pub mod spins;

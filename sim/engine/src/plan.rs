@@ -12,7 +12,7 @@ use detcd_sim_core::{
         },
         replay_check::ProvenRecorder,
     },
-    scenario::{Scenario, programs::MachineSpin, schedule::Schedule},
+    scenario::{FaultEntry, Scenario, programs::MachineSpin, schedule::Schedule},
 };
 use detcd_world::{
     cluster::{Cluster, Wrap},
@@ -115,6 +115,28 @@ impl Plan {
     /// Returns the plan that repeats a run of this plan, which has had these spins.
     pub fn repeating(&self, spins: &[MachineSpin]) -> Plan {
         Plan { debugging: Debugging { spins: spins.to_vec(), is_repetition: true, cores: None }, ..self.clone() }
+    }
+
+    /// Returns the seed that a command takes to repeat this run. In a search, it also chooses the faults.
+    pub fn given_seed(&self) -> u64 {
+        self.seed + self.choice.map_or(0, Choice::offset)
+    }
+
+    /// Describes all that defines the run except for its faults and the latencies after its fork. Plans with the same
+    /// world are the same run until these differ. Returns `None` if the run cannot branch.
+    pub fn world(&self) -> Option<String> {
+        let scenario = &self.scenario;
+        // These faults already change the checkers, or how the faults end.
+        let changes_world =
+            |entry: &FaultEntry| entry.fault.properties().changes_membership || entry.fault.kind() == "recovery_drill";
+        if scenario.programs.is_empty() || self.program.is_some() || scenario.faults.iter().any(changes_world) {
+            return None;
+        }
+        let mut table: toml::Table = scenario.text.parse().ok()?;
+        table.retain(|name, _| !["claim", "found", "faults"].contains(&name));
+        let fork = self.fork.as_ref().map(|fork| (fork.at, &fork.without, fork.latencies > 0));
+        let Plan { seed, interleaving, bug, debugging, .. } = self;
+        Some(format!("{table} {:?}", (scenario.programs.folder(), seed, interleaving, bug, debugging, fork)))
     }
 
     /// Whether programs of a user run.

@@ -27,9 +27,14 @@ const CAUSES: &str = "The usual cause is a file of your computer that changes du
 /// of the report says whether the two runs matched.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     let mut run = runner::run(plan, progress);
-    confirm(&mut run, plan, |plan| runner::run(plan, progress));
-    run.fails_on_ext4 = fails_on_ext4(&run, plan, progress);
+    complete(&mut run, plan, progress);
     run
+}
+
+/// Adds what further runs show about this one.
+pub(crate) fn complete(run: &mut Run, plan: &Plan, progress: &dyn Fn(Duration)) {
+    confirm(run, plan, |plan| runner::run(plan, progress));
+    run.fails_on_ext4 = fails_on_ext4(run, plan, progress);
 }
 
 /// If a run has failed after a power loss under the rules of POSIX, tries its faults under those of ext4: as they are,
@@ -66,7 +71,7 @@ fn fails_on_ext4(run: &Run, plan: &Plan, progress: &dyn Fn(Duration)) -> Option<
 /// passing runs. `execute` must be the function that produced `run` from `plan`.
 pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
     let has_failed = run.abort.is_some() || run.has_violation();
-    let is_drawn = Seed(plan.seed).child("repetition", 0).draws().below(SHARE) == 0;
+    let is_drawn = Seed(plan.given_seed()).child("repetition", 0).draws().below(SHARE) == 0;
     if run.guest_calls.count == 0 || run.is_thread_lost() || !(has_failed || is_drawn) {
         return;
     }

@@ -1,17 +1,24 @@
 //! One run: starts the cluster and its clients, injects the faults, ends them, lets the cluster recover, and collects
 //! what the checkers found.
-use std::{collections::BTreeSet, fs::File, net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    net::IpAddr,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use detcd_history::{Event, NodeNumber, Phase, WATCH_CLIENTS_FROM};
 use detcd_oracle::checkers::{self, Checkers, Verdict};
 use detcd_programs::{
     Cleanup, Comparison, Debugging, Log, PROGRAMS, Programs, Settings, StoreLog,
-    search::{self, CalmRun, Searched},
+    search::{self, CalmRun, Choice, Searched},
 };
 use detcd_selftest::{fast, trials};
 use detcd_sim_core::{
     faults,
-    injector::{self, FaultStatsMap, Injector, InjectorOptions},
+    injector::{self, FaultStatsMap, Injector, InjectorOptions, Variants},
     monitor::{
         coverage::Coverage,
         recorder::Recorder,
@@ -23,7 +30,7 @@ use detcd_sim_core::{
         options::{checker_config, cluster_options, has_users, link},
     },
     scenario::{
-        Recovers, Scenario, World,
+        Scenario, World,
         programs::{MachineSpin, PROGRAMS_MAX},
     },
     workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient, WorkloadOptions},
@@ -39,11 +46,10 @@ use futures::future::select;
 use parking_lot::Mutex;
 
 pub use super::plan::{Fork, Inside, Plan, Program, Recording};
+use super::{phases::Phases, spins};
 
 /// The time limit for getting the lock on the history. A simulation that hangs may never release that lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// A run begins at most this often because its guests spin. A loop needs one attempt in each process that has it.
-const ATTEMPTS_MAX: usize = 64;
 /// The operator's client number, which gives it an address.
 const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
 
@@ -68,25 +74,16 @@ pub struct Shared {
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     match plan.scenario.world {
         World::Full => {
-            let execute = |plan: &Plan| execute(plan, progress, simulate);
-            let run = until_spins_are_known(plan, execute);
-            without_excuse(plan, &run).map_or(run, |plan| until_spins_are_known(&plan, execute))
+            let run = spins::until_known(plan, |plan| execute(plan, progress, simulate));
+            settle_excuse(plan, run, progress)
         }
         World::Fast => execute(plan, progress, simulate_fast),
     }
 }
 
-/// Begins a run again each time that it has found a loop which can be interrupted only if it is known in advance.
-pub fn until_spins_are_known(plan: &Plan, execute: impl Fn(&Plan) -> Run) -> Run {
-    let mut plan = plan.clone();
-    for _ in 1..ATTEMPTS_MAX {
-        let run = execute(&plan);
-        if run.spins.len() == plan.debugging.spins.len() {
-            return run;
-        }
-        plan.debugging.spins = run.spins;
-    }
-    execute(&plan)
+/// Returns the run, or its repetition in which the refusals that are harmless excuse nothing.
+pub(crate) fn settle_excuse(plan: &Plan, run: Run, progress: &dyn Fn(Duration)) -> Run {
+    without_excuse(plan, &run).map_or(run, |plan| spins::until_known(&plan, |plan| execute(plan, progress, simulate)))
 }
 
 /// If refused system calls have excused the failure of a run with faults, tries the programs without the faults. If
@@ -99,7 +96,7 @@ fn without_excuse(plan: &Plan, excused: &Run) -> Option<Plan> {
     }
     let scenario = Arc::new(Scenario { faults: Vec::new(), ..(*plan.scenario).clone() });
     let calm = Plan { scenario, fork: None, trace: None, repeats: None, ..plan.repeating(&excused.spins) };
-    let calm = until_spins_are_known(&calm, |plan| execute(plan, &|_| {}, simulate));
+    let calm = spins::until_known(&calm, |plan| execute(plan, &|_| {}, simulate));
     let holds = calm.abort.is_none() && !calm.has_violation() && calm.undecided(PROGRAMS).is_none();
     let refusals = calm.guest_calls.refusals;
     let helps = holds && !refusals.is_disjoint(&excused.guest_calls.refusals);
@@ -111,7 +108,8 @@ fn without_excuse(plan: &Plan, excused: &Run) -> Option<Plan> {
 pub fn plan_with_survey(scenario: Scenario, seed: u64) -> Plan {
     match search::choose(&scenario, seed, &run_for_survey) {
         Some(Searched { scenario, reference, choice, failure }) => {
-            Plan { reference, choice, search_failure: failure, ..Plan::new(scenario, seed) }
+            let world = seed - choice.map_or(0, Choice::offset);
+            Plan { reference, choice, search_failure: failure, ..Plan::new(scenario, world) }
         }
         None => Plan::new(scenario, seed),
     }
@@ -119,8 +117,9 @@ pub fn plan_with_survey(scenario: Scenario, seed: u64) -> Plan {
 
 /// Makes one of the runs without faults that a search asks for.
 pub fn run_for_survey(scenario: &Scenario, seed: u64) -> CalmRun {
-    let Run { history, checkers, abort, .. } = run(&Plan::new(scenario.clone(), seed), &|_| {});
-    CalmRun { history, checkers, abort }
+    let started = Instant::now();
+    let Run { history, checkers, abort, host_files, .. } = run(&Plan::new(scenario.clone(), seed), &|_| {});
+    CalmRun { history, checkers, abort, host_files, time: started.elapsed() }
 }
 
 /// Like [`run`], but the caller supplies the function that simulates the plan.
@@ -132,6 +131,11 @@ pub fn execute<F: Future<Output = ()>>(
     let shared = Arc::new(Mutex::new(Shared::default()));
     let (simulated, own) = (plan.clone(), shared.clone());
     let ended = watchdog::simulate(plan.executor_seed(), move || simulate(simulated, own), progress);
+    result(plan, &shared, ended)
+}
+
+/// Returns the results of a simulation of this plan that has ended.
+pub(crate) fn result(plan: &Plan, shared: &Mutex<Shared>, ended: Ended) -> Run {
     let mut run = collect(&shared.lock(), ended, plan.scenario.cluster.election_ms);
     run.spins = [&plan.debugging.spins[..], &run.spins].concat();
     run
@@ -188,6 +192,12 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: 
 
 /// Executes the whole run, in simulated time.
 async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
+    simulate_variants([plan].into(), Variants::new(1), shared).await;
+}
+
+/// Executes the runs of plans with one [world](Plan::world), and branches where they part.
+pub(crate) async fn simulate_variants(plans: Arc<[Plan]>, variants: Variants, shared: Arc<Mutex<Shared>>) {
+    let plan = plans[0].clone();
     let time = SimTime::current();
     let (scenario, seed) = (plan.scenario.clone(), Seed(plan.seed));
     let recorder = recorder(&plan, &time);
@@ -231,14 +241,22 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
         end: end_of_faults,
         expected_outcome: scenario.expect.outcome,
     };
-    let injector = Injector::start(&cluster, &recorder, &plan.schedule(set_up), options);
+    let schedules = Vec::from_iter(plans.iter().map(|plan| plan.schedule(set_up)));
+    let (injector, dormant) = if scenario.programs.is_empty() || plan.program.is_some() {
+        (Injector::start(&cluster, &recorder, &schedules[0], options), None)
+    } else {
+        let (injector, dormant) = Injector::start_dormant(&cluster, &recorder, &schedules, options, variants.clone());
+        (injector, Some(dormant))
+    };
     shared.lock().faults = injector.fault_stats.clone();
     if let Some(program) = &plan.program {
         program(Inside { cluster: cluster.clone(), recorder: recorder.clone(), injector, programs, scenario, seed })
             .await;
         return end_run(&cluster, &recorder, &shared, seed).await;
     }
-    let phases = pass_phases(&plan, faults_end, &cluster, &recorder, &injector, &end, &shared);
+    let phases =
+        Phases { plans: &plans, variants, cluster: &cluster, injector: &injector, dormant, programs: &programs };
+    let phases = phases.pass(faults_end, &recorder, &end, |incomplete| shared.lock().incomplete = incomplete);
     if scenario.programs.is_empty() {
         phases.await;
     } else {
@@ -317,35 +335,6 @@ pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()
     shared.failure = programs.failure();
 }
 
-/// Runs the phase with faults, and then the recovery phase.
-async fn pass_phases(
-    plan: &Plan,
-    faults_end: Duration,
-    cluster: &Cluster,
-    recorder: &Recorder,
-    injector: &Injector,
-    end: &End,
-    shared: &Mutex<Shared>,
-) {
-    let scenario = &plan.scenario;
-    let time = &cluster.time;
-    let fork = plan.fork.as_ref().filter(|fork| fork.latencies > 0);
-    sleep_until(cluster, faults_end, fork).await;
-    let incomplete = injector.heal().await;
-    shared.lock().incomplete = incomplete;
-    let recovery_ends = time.now() + Duration::from_millis(scenario.recovery_phase_ms);
-    // Calls and log entries that are in progress get some time to complete.
-    let over = recovery_ends + Duration::from_millis(scenario.workload.timeout_ms);
-    injector.inject_lasting(over + Duration::from_millis(1));
-    recorder.record(Event::Phase(Phase::Recovery));
-    end.set(recovery_ends);
-    end.set_late(time.now() + Duration::from_millis(scenario.recovery_phase_ms / 3));
-    if scenario.recovers == Recovers::Quorum {
-        end.spread_clients();
-    }
-    sleep_until(cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
-}
-
 async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let (recorder, fault_stats) = (recorder(&plan, &SimTime::current()), shared.lock().faults.clone());
     shared.lock().recorder = Some(recorder.clone());
@@ -410,17 +399,6 @@ pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shar
         cluster.kill(number, seed.child("end", number.0 as u64));
     }
     cluster.time.sleep_until(cluster.time.now() + Duration::from_millis(1)).await;
-}
-
-/// Sleeps until this time. If the run's fork comes earlier, switches to the fork's message latencies at the time of the
-/// fork.
-async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
-    let time = &cluster.time;
-    if let Some(fork) = fork.filter(|fork| fork.at < until) {
-        time.sleep_until(fork.at).await;
-        cluster.net.draw_latencies(Seed(fork.latencies).child("fork", 0));
-    }
-    time.sleep_until(until).await;
 }
 
 /// Starts the watchers and the clients. Without `calls`, the clients make random calls. `address` gives each client

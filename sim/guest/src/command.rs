@@ -82,6 +82,13 @@ impl fmt::Display for Exit {
     }
 }
 
+/// The process in which [`branch`](crate::branch) returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Parent,
+    Branch,
+}
+
 /// The reason why a guest cannot start or cannot continue. Only `Hangs` is a bug in the guest's program. Each
 /// message is printed after the program's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

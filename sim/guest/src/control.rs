@@ -74,12 +74,12 @@ impl Control {
         begun.map(|(output, line)| (output, String::from_utf8_lossy(&line).into_owned())).collect()
     }
 
-    /// Describes the latest crash of one of the guest's processes.
+    /// Describes the latest crash of one of the guest's processes, if that was within the guest's last second.
     pub fn crash(&self) -> Option<Report> {
         self.0.state.lock().crash.clone()
     }
 
-    /// Describes a thread that has been spinning for half of [`Options::spin_max`](crate::Options::spin_max).
+    /// Describes a thread that has been spinning for [`Options::spin_max`](crate::Options::spin_max).
     pub fn endless_loop(&self) -> Option<Report> {
         self.0.state.lock().endless_loop.clone()
     }
@@ -125,8 +125,8 @@ impl Control {
         mem::take(&mut self.0.lines.lock()[output as usize])
     }
 
-    pub(crate) fn set_crash(&self, report: Report) {
-        self.0.state.lock().crash = Some(report);
+    pub(crate) fn set_crash(&self, report: Option<Report>) {
+        self.0.state.lock().crash = report;
     }
 
     pub(crate) fn set_endless_loop(&self, report: Option<Report>) {
@@ -135,6 +135,16 @@ impl Control {
 
     pub(crate) fn add_process(&self, real: i32, pid: i32) {
         self.0.state.lock().processes.insert(real, pid);
+    }
+
+    pub(crate) fn has_process(&self, real: i32) -> bool {
+        self.0.state.lock().processes.contains_key(&real)
+    }
+
+    pub(crate) fn replace_process(&self, real: i32, copy: i32) {
+        let processes = &mut self.0.state.lock().processes;
+        let pid = processes.remove(&real).expect("only a living process is copied");
+        processes.insert(copy, pid);
     }
 
     /// Removes a real process from the list, and returns whether it was listed.

@@ -23,14 +23,14 @@ mod storage;
 mod unsupported;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-pub use self::linux::{Disk, check_host, cpu_features, run};
+pub use self::linux::{Disk, branch, check_host, cpu_features, run};
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-pub use self::unsupported::{Disk, check_host, cpu_features, run};
+pub use self::unsupported::{Disk, branch, check_host, cpu_features, run};
 pub use self::{
-    command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, User},
+    command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, Side, User},
     control::{Control, ProcessInfo, Report},
-    host_files::HostFiles,
-    image::{Account, Image, ImageConfig},
+    host_files::{HostFiles, hash_file, hash_with_mode},
+    image::{Account, Image, ImageConfig, cache_folder},
     machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
     options::{Options, Spin},
     storage::{Admission, DataLoss, DiskOp, DiskOpKind, FileSystem, Loss, Storage},

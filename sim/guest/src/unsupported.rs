@@ -3,7 +3,7 @@ use std::{env, io, rc::Rc};
 
 use detcd_disk::Rng;
 
-use crate::{Command, Control, Error, Exit, HostFiles, Installation, Loss, Machine, Options};
+use crate::{Command, Control, Error, Exit, HostFiles, Installation, Loss, Machine, Options, Side};
 
 #[derive(Clone)]
 pub struct Disk;
@@ -48,4 +48,10 @@ pub async fn run(_: &Command, _: Disk, _: Rc<dyn Machine>, _: Control, _: Option
 
 pub fn cpu_features() -> String {
     String::new()
+}
+
+/// # Errors
+/// Never fails, and never makes a branch.
+pub fn branch() -> Result<Side, Error> {
+    Ok(Side::Parent)
 }

@@ -1,6 +1,7 @@
 //! A history as read from its file, including the names of its clients, and each event's line number and optional time.
 use std::{collections::BTreeSet, fmt};
 
+use detcd_anomalies as anomalies;
 use serde::Serialize;
 
 use crate::{operation::Operation, time::Time};
@@ -125,16 +126,44 @@ impl<O: Clone> History<O> {
         O: fmt::Display,
     {
         let call = &self.calls[operation.client as usize];
+        format!("client {}: {} ({})", self.clients[call.client], operation.op, self.events_of(call, order))
+    }
+
+    /// Tells where the call with this index is, such as `client 3, events 7 to 9`.
+    pub fn place(&self, call: usize, order: Order) -> String {
+        let call = &self.calls[call];
+        format!("client {}, {}", self.clients[call.client], self.events_of(call, order))
+    }
+
+    fn events_of(&self, call: &Call<O>, order: Order) -> String {
         let by_lines = self.shows_lines(order);
         let noun = if by_lines { "line" } else { "event" };
         let number = |stamp: &Stamp| if by_lines { stamp.line } else { stamp.position };
         let called = number(&call.called);
-        let place = match call.returned().map(number) {
+        match call.returned().map(number) {
             Some(returned) if returned == called => format!("{noun} {called}"),
             Some(returned) => format!("{noun}s {called} to {returned}"),
+            None if call.outcome() == Some(Outcome::Failed) => format!("{noun} {called}, failed"),
             None => format!("{noun} {called}, no return"),
-        };
-        format!("client {}: {} ({place})", self.clients[call.client], operation.op)
+        }
+    }
+
+    /// Returns all calls with their positions. `operations` are those of the timeline in this order. A failed call is
+    /// not in the timeline, and gets the position of the call before it.
+    pub fn placed(&self, order: Order, operations: &[Operation<O>]) -> impl Iterator<Item = anomalies::Call<&O>> {
+        let mut operations = operations.iter().peekable();
+        let mut called_at = 0;
+        (0..).zip(&self.calls).map(move |(index, call)| {
+            let operation = operations.next_if(|operation| operation.client == index);
+            called_at = operation.map_or(called_at, |operation| operation.called_at);
+            let gave_up_at = call.end.as_ref().filter(|_| order == Order::Lines).map(|(_, stamp)| stamp.position);
+            let outcome = match operation.map(|operation| operation.returned_at) {
+                Some(Some(returned_at)) => anomalies::Outcome::Ok(returned_at),
+                Some(None) => anomalies::Outcome::Unknown(gave_up_at),
+                None => anomalies::Outcome::Failed,
+            };
+            anomalies::Call { client: call.client, op: &call.op, called_at, outcome }
+        })
     }
 
     pub fn counts(&self, key: impl Fn(&O) -> Option<&str>, has_answer: fn(&O) -> bool) -> Counts {

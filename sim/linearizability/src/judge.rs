@@ -1,13 +1,16 @@
 //! Checks the history of a file, and words the verdict with that file's client names and line numbers.
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Display};
+
+use detcd_anomalies::Claims;
 
 use crate::{
     excerpt::{Excerpt, ParseError},
-    history::{Counts, History, Order},
+    history::{Counts, History, Order, Timeline},
     models::set::{SetOp, WrongRead, first_wrong_read},
     operation::{Effect, Impossible, Model, Operation},
     order,
     order::Choice,
+    page,
     search::{Budget, check_history},
     verdict::{Stuck, Verdict, Violation},
 };
@@ -20,19 +23,33 @@ pub struct Options<'a> {
     pub budget: Option<Budget>,
     /// Whether lines or times order the history. If this is not set, the file must make it clear.
     pub order: Option<Order>,
+    pub claims: Claims,
+    /// Whether to keep the calls that [`Judgement::page`] shows.
+    pub wants_page: bool,
 }
 
 #[derive(Debug)]
 pub struct Judgement {
     pub verdict: Verdict,
+    /// What was checked, such as `serializable`. `None` stands for linearizability.
+    pub claim: Option<String>,
     pub counts: Counts,
     pub order: Order,
     /// Notes for the user about how the file was interpreted.
     pub notes: Vec<String>,
     /// For a violation, the lines of the calls that contradict each other. The call with the wrong answer comes last.
+    /// For anomalies, these are the witnesses of the first one.
     pub contradiction: Vec<u64>,
     /// The line of the last call whose answer could be wrong, or 0 if there is none.
     pub last_checked: u64,
+    pub(crate) rows: Vec<page::Row>,
+}
+
+impl Judgement {
+    /// Renders a web page with this title and report, the cycle if there is one, and a timeline of the calls.
+    pub fn page(&self, title: &str, report: &str) -> String {
+        page::render(title, report, &self.verdict, &self.rows, self.counts.operations)
+    }
 }
 
 /// Checks a history. `has_answer` says whether an operation has an answer that could be wrong.
@@ -45,10 +62,10 @@ pub fn judge<M: Model<Op: Clone>>(
 ) -> Result<Judgement, ParseError> {
     let decide = |order, operations: &[Operation<M::Op>]| {
         let verdict = InFile::new(model, history, order, operations).search(operations, options);
-        let Verdict::Violation(Violation { at, .. }) = verdict else { return (verdict, Vec::new()) };
+        let Verdict::Violation(Violation { at, .. }) = verdict else { return Ok(Decision::new(verdict)) };
         let wrong = operations.iter().position(|operation| operation.returned_at == Some(at));
         let write = wrong.and_then(|wrong| last_write_before(model, operations, &operations[wrong]));
-        (verdict, write.into_iter().chain(wrong).collect())
+        Ok(Decision::between(verdict, operations, write.into_iter().chain(wrong)))
     };
     judge_with(text, history, |op| model.partition(op), has_answer, options, decide)
 }
@@ -70,7 +87,7 @@ pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> 
     }
     let decide = |order, operations: &[Operation<SetOp>]| {
         let Some(WrongRead { read, witness, expected }) = first_wrong_read(operations) else {
-            return (Verdict::Linearizable, Vec::new());
+            return Ok(Decision::new(Verdict::Linearizable));
         };
         let wrong = &operations[read];
         let returned = history.calls[wrong.client as usize].returned().expect("it has an answer");
@@ -82,53 +99,75 @@ pub fn judge_sets(text: Excerpt, history: &History<SetOp>, options: Options) -> 
             stuck: vec![Stuck { op: history.describe(wrong, order), expected: vec![expected], more_expected: false }],
             order: Vec::new(),
         };
-        (Verdict::Violation(violation), witness.into_iter().chain([read]).collect())
+        Ok(Decision::between(Verdict::Violation(violation), operations, witness.into_iter().chain([read])))
     };
     judge_with(text, history, |op| op.key.as_deref(), SetOp::has_answer, options, decide)
 }
 
-/// Orders a history, and calls `decide` for its verdict and for the indexes of the operations that contradict each
-/// other.
-fn judge_with<O: Clone>(
+/// The verdict on a history in one order.
+pub struct Decision {
+    pub verdict: Verdict,
+    /// The indexes in [`History::calls`] of the calls that contradict each other.
+    pub suspects: Vec<usize>,
+    pub notes: Vec<String>,
+}
+
+impl Decision {
+    fn new(verdict: Verdict) -> Decision {
+        Decision { verdict, suspects: Vec::new(), notes: Vec::new() }
+    }
+
+    /// `suspects` are indexes in `operations`.
+    fn between<O>(verdict: Verdict, operations: &[Operation<O>], suspects: impl Iterator<Item = usize>) -> Decision {
+        Decision {
+            suspects: suspects.map(|index| operations[index].client as usize).collect(),
+            ..Decision::new(verdict)
+        }
+    }
+}
+
+/// Orders a history, and calls `decide` for its verdict.
+pub fn judge_with<O: Clone + Display>(
     text: Excerpt,
     history: &History<O>,
     key: impl Fn(&O) -> Option<&str>,
     has_answer: fn(&O) -> bool,
     options: Options,
-    decide: impl Fn(Order, &[Operation<O>]) -> (Verdict, Vec<usize>),
+    decide: impl Fn(Order, &[Operation<O>]) -> Result<Decision, ParseError>,
 ) -> Result<Judgement, ParseError> {
     let counts = history.counts(key, has_answer);
     let last_checked = history.calls.iter().rfind(|call| has_answer(&call.op)).map_or(0, |call| call.called.line);
     let choice = order::choose(text, history, options.order)?;
     let in_order = |order, note: Option<String>| {
-        let timeline = history.timeline(order);
-        let (verdict, suspects) = match counts.nothing_to_decide() {
-            Some(why) => (Verdict::Undecided { why: why.to_owned() }, Vec::new()),
-            None => decide(order, &timeline.operations),
+        let Timeline { operations, ties } = history.timeline(order);
+        let Decision { verdict, suspects, mut notes } = match counts.nothing_to_decide() {
+            Some(why) => Decision::new(Verdict::Undecided { why: why.to_owned() }),
+            None => decide(order, &operations)?,
         };
-        let line = |index: usize| history.calls[timeline.operations[index].client as usize].called.line;
-        let contradiction = suspects.into_iter().map(line).collect();
-        let ties = (timeline.ties > 0).then(|| {
-            let ties = timeline.ties;
+        let contradiction = suspects.iter().map(|call| history.calls[*call].called.line).collect();
+        let rows = if options.wants_page { page::rows(history, order, &operations, &suspects) } else { Vec::new() };
+        notes.extend(note);
+        notes.extend((ties > 0).then(|| {
             format!(
                 "calls at the very time of another's return count as concurrent with it: {ties}; finer times show more"
             )
-        });
-        Judgement { verdict, counts, order, notes: note.into_iter().chain(ties).collect(), contradiction, last_checked }
+        }));
+        Ok(Judgement { verdict, claim: None, counts, order, notes, contradiction, last_checked, rows })
     };
     let back = |line, then: &str| Some(format!("the time goes back in line {line}, {then}"));
     match choice {
-        Choice::Only(order) => Ok(in_order(order, None)),
+        Choice::Only(order) => in_order(order, None),
         Choice::Joined(line) => {
-            Ok(in_order(Order::Time, back(line, "and the numbers of calls repeat, so these are logs that were joined")))
+            in_order(Order::Time, back(line, "and the numbers of calls repeat, so these are logs that were joined"))
         }
-        Choice::LinesDespite(line) => Ok(in_order(Order::Lines, back(line, "but the times do not order all events"))),
+        Choice::LinesDespite(line) => in_order(Order::Lines, back(line, "but the times do not order all events")),
         Choice::Either(line) => {
-            let by_lines = in_order(Order::Lines, back(line, "but the verdict by the times is the same"));
-            let [lines, times] = [by_lines.verdict.name(), in_order(Order::Time, None).verdict.name()];
+            let by_lines = in_order(Order::Lines, back(line, "but the verdict by the times is the same"))?;
+            let [lines, times] = [by_lines.verdict.name(), in_order(Order::Time, None)?.verdict.name()];
             if lines == times {
                 return Ok(by_lines);
             }
+            let [lines, times] = [lines, times].map(|name| if name == "holds" { "as claimed" } else { name });
             Err(text.line_at(line).expected(format!(
                 "no time that goes back, as the history is {lines} by its lines and {times} by its times (give \
                  `--order time` if the times are those of one clock, or `--order lines`)"

@@ -18,9 +18,10 @@
 //! - `operation.rs` defines operations and models, and `models` has the models for the supported file formats.
 //! - `search` is the search, and `verdict.rs` its result.
 //! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines
-//!   or times order it, and `judge.rs` gives it a verdict with counts.
+//!   or times order it, and `judge.rs` gives it a verdict with counts. `page.rs` shows the verdict as a web page.
 //!
-//! This crate uses no other crate of detcd.
+//! `formats` also reads histories of transactions, queues and logs, which `detcd-anomalies` checks. This crate uses no
+//! other crate of detcd.
 mod excerpt;
 mod formats;
 mod history;
@@ -28,11 +29,14 @@ mod judge;
 mod models;
 mod operation;
 mod order;
+mod page;
 mod search;
 #[cfg(test)]
 mod tests;
 mod time;
 mod verdict;
+
+pub use detcd_anomalies::{Claims, Delivery, Isolation, MessageOrder};
 
 pub use self::{
     excerpt::ParseError,
@@ -46,5 +50,5 @@ pub use self::{
     models::{Answer, Kv, KvAction, KvOp, RegisterAction, RegisterOp, Registers, Value},
     operation::{Effect, Impossible, Model, Operation},
     search::{Budget, check_history},
-    verdict::{Stuck, Verdict, Violation},
+    verdict::{Located, Stuck, Verdict, Violation},
 };

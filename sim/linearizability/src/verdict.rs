@@ -1,10 +1,18 @@
-//! The result of a search, and how a violation is shown.
+//! The result of a check, and how a violation is shown.
 use std::fmt;
+
+use detcd_anomalies::Anomaly;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
     Violation(Violation),
+    /// Transactions, a queue or a log are as claimed. `unverified` counts the acknowledged writes that no read has.
+    Holds {
+        unverified: usize,
+    },
+    /// They are not as claimed. The list is never empty.
+    Anomalies(Vec<Located>),
     /// The search exceeded its budget, or the history has no answer that could be wrong.
     Undecided {
         why: String,
@@ -16,8 +24,27 @@ impl Verdict {
         match self {
             Verdict::Linearizable => "linearizable",
             Verdict::Violation(_) => "not linearizable",
+            Verdict::Holds { .. } => "holds",
+            Verdict::Anomalies(_) => "violated",
             Verdict::Undecided { .. } => "undecided",
         }
+    }
+}
+
+/// An anomaly, with the client and the lines of each of its witnesses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Located {
+    pub anomaly: Anomaly,
+    pub places: Vec<String>,
+}
+
+impl fmt::Display for Located {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(f, "{}: {}", self.anomaly.name, self.anomaly.meaning)?;
+        for (witness, place) in self.anomaly.witnesses.iter().zip(&self.places) {
+            write!(f, "\n  {}: {} ({place})", witness.label, witness.text)?;
+        }
+        self.anomaly.sentences.iter().try_for_each(|sentence| write!(f, "\n  {sentence}"))
     }
 }
 

@@ -38,7 +38,8 @@ function when(time: number, other: number): string {
 }
 
 function Finding({ violation, isChosen, find }: { violation: Violation; isChosen: boolean; find: (text: string) => void }) {
-  const { subject, expected, got } = violation
+  const { subject, expected } = violation
+  const [got] = violation.got.split('\n')
   if (!isChosen) return <div class="short"><Linked text={subject} find={find} /> <small>{got}</small></div>
   return (
     <div>
@@ -65,8 +66,20 @@ function Circumstances({ run, violation }: { run: Run; violation: Violation }) {
   )
 }
 
+/** An anomaly of transactions or messages has its name in the first line, and its explanation in the others. */
+function Anomaly({ violation: { got, drawing } }: { violation: Violation }) {
+  const [name, ...explanation] = got.split('\n')
+  return (
+    <div class="anomaly">
+      {drawing && <div dangerouslySetInnerHTML={{ __html: drawing }} />}
+      <div><b>{name}</b>{explanation.map((line, at) => <div key={at}>{line}</div>)}</div>
+    </div>
+  )
+}
+
 /** What a program said last often is the cause, so it is not folded. */
 function Details({ violation }: { violation: Violation }) {
+  if (violation.got.includes('\n')) return <Anomaly violation={violation} />
   if (!violation.backtrace) return null
   const isOutput = isOfProgram(violation)
   return (

@@ -19,6 +19,8 @@ export interface Violation {
   story: number[]
   /** The events with which the calls that it is about begin and return. Several calls contradict each other. */
   calls: number[]
+  /** An `svg` element with the cycle, in which all values are escaped, or an empty text. */
+  drawing: string
 }
 
 export interface CheckerRow {

@@ -63,6 +63,16 @@ const LOST = [
   program('reader', `sleep 2; ${mark({ call: 1, op: 'read' })} ${mark({ return: 1, outcome: 'ok', value: [] })} sleep 100`),
 ].join('\n')
 
+const transaction = (steps) =>
+  `${mark({ call: 1, op: 'txn', value: steps })} sleep 2; ${mark({ return: 1, outcome: 'ok', value: steps })} sleep 100`
+
+const SKEW = [
+  'claim = "Transactions are strictly serializable."',
+  'cluster.nodes = 0',
+  program('left', transaction([['r', 'x', []], ['append', 'y', '<b id=injected>']])),
+  program('right', transaction([['r', 'y', []], ['append', 'x', 2]])),
+].join('\n')
+
 const hasGuests = process.platform === 'linux' && process.arch === 'x64'
 
 describe('a run with programs', { skip: !hasGuests && 'programs run only on Linux on x86-64' }, () => {
@@ -133,6 +143,14 @@ describe('a run with programs', { skip: !hasGuests && 'programs run only on Linu
     assert.ok(marked.includes(true))
     assert.ok(!tips.some(({ words }) => words === 'members'))
     assert.equal(await page.getByText('Unfold the members').count(), 0)
+  })
+
+  test('a cycle of transactions is drawn and explained', async () => {
+    await open(bench.run([bench.scenario(SKEW)]))
+    assert.match(await text('header'), /write skew.*expected strict-serializable/)
+    assert.equal(await page.locator('svg.cycle rect').count(), 2)
+    assert.match(await text('.anomaly'), /G2-item.*But T2 comes before T1/)
+    assert.equal(await page.locator('#injected').count(), 0)
   })
 
   test('the lanes tell in words what each program did and what struck it', async () => {

@@ -14,9 +14,8 @@ use detcd_sim_core::{
 };
 use detcd_world::{
     disk::{FaultSpan, Faults, IoKind, Paths},
-    executor::SimTime,
+    executor::{SimTime, dormant},
 };
-use futures::channel::oneshot;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::log::Log;
@@ -60,7 +59,7 @@ struct Waiter {
     trigger: FileTrigger,
     /// The number of matching operations so far.
     count: u64,
-    sender: oneshot::Sender<()>,
+    sender: dormant::Sender<()>,
 }
 
 impl GuestDisk {
@@ -146,8 +145,8 @@ impl ProgramDisk for GuestDisk {
         state.stalled > stall.waits_before
     }
 
-    fn wait_for(&self, trigger: FileTrigger) -> oneshot::Receiver<()> {
-        let (sender, receiver) = oneshot::channel();
+    fn wait_for(&self, trigger: FileTrigger) -> dormant::Receiver<()> {
+        let (sender, receiver) = dormant::channel();
         self.state.lock().waiters.push(Waiter { trigger, count: 0, sender });
         receiver
     }

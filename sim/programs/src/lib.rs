@@ -67,9 +67,9 @@ use self::{
 pub use self::{
     checks::{
         comparison::{Comparison, INPUT_LOST},
-        output::MARK,
+        output::{MARK, is_panic},
     },
-    guest::{Cores, Debugging, Guest},
+    guest::{Cores, Debugging, Guest, cache},
     log::{Log, Stop},
     store::StoreLog,
 };
@@ -78,6 +78,8 @@ use crate::oracle::{HISTORY, check_printed_history};
 /// The name of the report row that says whether the programs could be run, and whether they exited only in allowed
 /// ways.
 pub const PROGRAMS: &str = "programs";
+/// The name of the row of a run in which nothing was checked.
+const NO_CHECKS: &str = "checks";
 
 /// The programs of one run. Clones share their state.
 #[derive(Clone)]
@@ -290,6 +292,32 @@ impl Programs {
         guest
     }
 
+    /// Whether the programs have done their work, and every check has been evaluated and holds. This changes nothing in
+    /// the run.
+    pub fn have_nothing_pending(&self) -> bool {
+        let Shared { settings, reader, log, .. } = &*self.0;
+        let holds = |(name, verdict): &(_, Verdict)| {
+            matches!(verdict, Verdict::Holds { .. }) || (*name == NO_CHECKS && settings.comparison.is_some())
+        };
+        if self.guests().iter().any(Guest::is_pending) || !reader.has_all_lines() {
+            return false;
+        }
+        let verdicts = self.verdicts();
+        // Only a comparison or a history shows that the programs have looked at their data since the faults.
+        let has_evidence = match &settings.comparison {
+            Some(comparison) => comparison.has_same_keys(log),
+            None => verdicts.iter().any(|(name, _)| *name == HISTORY),
+        };
+        has_evidence && verdicts.iter().all(holds)
+    }
+
+    /// Whether the programs work as they do without faults. `has_had_its_time` says that the recovery phase has lasted
+    /// as long as the scenario says. Before that, only a comparison can tell.
+    pub fn have_recovered(&self, has_had_its_time: bool) -> bool {
+        let comparison = self.0.settings.comparison.as_ref();
+        comparison.map_or(has_had_its_time, |comparison| comparison.has_recovered(&self.0.log, has_had_its_time))
+    }
+
     /// Called when the run is over. Evaluates the checks that are about its end, and then kills the guests. This must
     /// happen before the members stop, so that no guest complains that the members are gone.
     pub fn finish(&self) {
@@ -332,7 +360,7 @@ impl Programs {
         if rows.is_empty() {
             let why = "no check ran. Let a program print a line such as `@detcd enter NAME` or `@detcd {\"call\":...}`, \
                        give the scenario `[[checks]]` or `[compare]`, or let a program end with on_exit = 'done'";
-            rows.push(("checks", Verdict::Undecided { why: why.into() }));
+            rows.push((NO_CHECKS, Verdict::Undecided { why: why.into() }));
         } else if let Some(guest) = self.guests().into_iter().find(Guest::is_in_crash_loop) {
             let why =
                 format!("{} has failed within a second of each of its starts, so it was not tested", guest.name());

@@ -1,6 +1,7 @@
 //! Code that several commands share.
 use std::{
-    env, fmt, fs,
+    ffi::OsString,
+    fmt,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::Command,
@@ -25,6 +26,12 @@ use super::interruption::end_with_parent;
 
 /// The exit code for an invalid command line or input file.
 pub const EXIT_USAGE: u8 = 64;
+
+/// The name by which the children of this process know each other. The time tells it from a process with the same id.
+pub static COMMAND: LazyLock<String> = LazyLock::new(|| {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    format!("{}-{now}", std::process::id())
+});
 
 /// The options that name one run.
 #[derive(clap::Args)]
@@ -133,7 +140,7 @@ pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
 pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) -> Result<Command, String> {
     let mut child = program::again()?;
     end_with_parent(&mut child);
-    child.env(search::CACHE, env::var_os(search::CACHE).unwrap_or(own_surveys().into()));
+    child.env(search::COMMAND, &*COMMAND);
     child.arg(command).arg(scenario).args(["--seed", &seed.to_string()]);
     if let Some(bug) = bug {
         child.args(["--inject-bug", &bug.to_string()]);
@@ -141,52 +148,48 @@ pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) 
     Ok(child)
 }
 
-/// The folder in which the children of this process share their runs without faults.
-fn own_surveys() -> PathBuf {
-    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
-        // The time keeps this process from reading what a killed process with the same id has left.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        env::temp_dir().join(format!("detcd-surveys-{}-{now}", std::process::id()))
-    });
-    FOLDER.clone()
-}
-
-/// Removes what the children of this process have shared.
-pub fn remove_surveys() {
-    let _ = fs::remove_dir_all(own_surveys()); // Most commands never create the folder.
-}
-
-/// Runs a scenario in a process of its own. If the run does not hold, it is saved in a folder below `runs`.
-///
-/// # Errors
-/// Fails if the run ended without a report.
-pub fn run_one(scenario: &Path, seed: u64, bug: Option<BugChoice>, runs: &Path) -> Result<Summary, String> {
-    let mut child = child("run", scenario, seed, bug)?;
-    child.arg("--host-files").arg("--runs").arg(runs);
-    run_child(scenario, seed, child)
-}
-
-/// Like [`run_one`], but with another order of the tasks. The run is not saved.
+/// Like [`try_with`], with another order of the tasks.
 pub fn try_one(scenario: &Path, seed: u64, interleaving: u64, bug: Option<BugChoice>) -> Result<Summary, String> {
     try_with(scenario, seed, bug, &["--interleaving".to_owned(), interleaving.to_string()])
 }
 
-/// Like [`run_one`], but with these options. The run is not saved.
+/// Runs a scenario with these options, in a process of its own. The run is not saved.
 pub fn try_with(scenario: &Path, seed: u64, bug: Option<BugChoice>, options: &[String]) -> Result<Summary, String> {
-    let mut child = child("run", scenario, seed, bug)?;
-    child.arg("--no-save").args(options);
-    run_child(scenario, seed, child)
+    Job::unsaved(scenario, seed, bug, options).run()
 }
 
-fn run_child(scenario: &Path, seed: u64, mut child: Command) -> Result<Summary, String> {
-    let name = format!("{} with seed {seed}", scenario.display());
-    let output = child.arg("--json").output();
-    let output = output.map_err(|error| format!("{name}: cannot start the run: {error}"))?;
-    let line = String::from_utf8_lossy(&output.stdout);
-    serde_json::from_str(line.trim()).map_err(|_| {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        format!("{name}: the run ended without a report ({}): {}", output.status, errors.trim())
-    })
+/// A run that a child process is to make.
+pub struct Job {
+    pub scenario: PathBuf,
+    pub seed: u64,
+    pub bug: Option<BugChoice>,
+    /// Further options of the command `run`.
+    pub options: Vec<OsString>,
+}
+
+impl Job {
+    pub fn unsaved(scenario: &Path, seed: u64, bug: Option<BugChoice>, options: &[String]) -> Job {
+        let options = ["--no-save".into()].into_iter().chain(options.iter().map(OsString::from)).collect();
+        Job { scenario: scenario.to_owned(), seed, bug, options }
+    }
+
+    pub fn command(&self) -> Result<Command, String> {
+        let mut child = child("run", &self.scenario, self.seed, self.bug)?;
+        child.args(&self.options).arg("--json");
+        Ok(child)
+    }
+
+    /// # Errors
+    /// Fails if the run ended without a report.
+    pub fn run(&self) -> Result<Summary, String> {
+        let name = format!("{} with seed {}", self.scenario.display(), self.seed);
+        let output = self.command()?.output().map_err(|error| format!("{name}: cannot start the run: {error}"))?;
+        let line = String::from_utf8_lossy(&output.stdout);
+        serde_json::from_str(line.trim()).map_err(|_| {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            format!("{name}: the run ended without a report ({}): {}", output.status, errors.trim())
+        })
+    }
 }
 
 /// Returns the number of runs to execute in parallel: `jobs` if it is given, and otherwise the number of cores.

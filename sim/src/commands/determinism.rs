@@ -93,11 +93,11 @@ fn compare_in(dir: &Path, args: &Args, plan: &Plan) -> u8 {
         ("run 2 (second process)", trace_file(&second, 1)),
         ("run 3 (second process again)", trace_file(&second, 2)),
     ];
-    report(&args.run.scenario, plan.seed, &hashes, &runs)
+    report(&args.run.scenario, plan.given_seed(), &hashes, &runs)
 }
 
 fn run_child(args: &Args, plan: &Plan, file: &Path, times: usize) -> Result<Vec<String>, String> {
-    let mut child = child("determinism", &args.run.scenario, plan.seed, Some(BugChoice(plan.bug)))?;
+    let mut child = child("determinism", &args.run.scenario, plan.given_seed(), Some(BugChoice(plan.bug)))?;
     child.args(args.run.interleaving.iter().flat_map(|number| ["--interleaving".to_owned(), number.to_string()]));
     child.args(args.changes.without.iter().flat_map(|id| ["--without", id]));
     child.args(args.changes.from.iter().flat_map(|from| ["--from".to_owned(), format!("{}s", from.as_secs_f64())]));

@@ -8,16 +8,18 @@ use std::{
 };
 
 use detcd_engine::{
-    report::{RunResult, repro::injected_fault, symptom::symptoms},
+    report::{RunResult, Summary, repro::injected_fault, symptom::symptoms},
     runner::Plan,
 };
 use detcd_history::{Event, Nanos, Stamped, failure::Failure};
 use detcd_oracle::describe;
 use detcd_sim_core::{injected_bugs::BugChoice, run::Run, scenario::schedule::Schedule};
 use detcd_world::seed::Seed;
+use parking_lot::Mutex;
 
 use super::{
-    common::{RunOptions, in_parallel, try_with},
+    branches,
+    common::{Job, RunOptions, in_parallel},
     significance::Rate,
 };
 
@@ -132,35 +134,34 @@ impl Fork<'_> {
 
     /// Runs `variant` once for each number in `latencies`, which selects the random latencies, and counts the failures.
     fn count(&self, variant: &Variant, latencies: RangeInclusive<u64>) -> Result<Counts, String> {
-        let (mut counts, mut error) = (Counts::default(), None);
-        let in_time = latencies.take_while(|_| Instant::now() < self.ends);
-        in_parallel(
-            self.jobs,
-            in_time,
-            |number| self.try_one(variant, *number),
-            |_, result| {
-                match result {
-                    Ok((fails, is_violated)) => {
-                        counts.rate.runs += 1;
-                        counts.rate.failing += u64::from(fails);
-                        counts.others += u64::from(is_violated && !fails);
-                    }
-                    Err(other) => error = Some(other),
+        let jobs = Vec::from_iter(latencies.map(|number| self.job(variant, number)));
+        let shares = jobs.chunks(branches::share(jobs.len(), self.jobs, self.plan.has_programs()));
+        let counts = Mutex::new(Ok(Counts::default()));
+        let add = |_, result: Result<Summary, String>, _| {
+            let mut counts = counts.lock();
+            match (&mut *counts, result) {
+                (Ok(counts), Ok(summary)) => {
+                    let fails = summary.failed_with(&self.failure).is_some();
+                    counts.rate.runs += 1;
+                    counts.rate.failing += u64::from(fails);
+                    counts.others += u64::from(summary.result == RunResult::Violated && !fails);
                 }
-                error.is_none()
-            },
-        );
-        error.map_or(Ok(counts), Err)
+                (_, Err(error)) => *counts = Err(error),
+                (Err(_), _) => {}
+            }
+            counts.is_ok() && Instant::now() < self.ends
+        };
+        let in_time = shares.take_while(|_| Instant::now() < self.ends);
+        in_parallel(self.jobs, in_time, |share| branches::run_all(share, add), |_, goes_on| goes_on);
+        counts.into_inner()
     }
 
-    /// Runs `variant` once. Returns whether it fails in the same way as the original run, and whether it fails at all.
-    fn try_one(&self, variant: &Variant, latencies: u64) -> Result<(bool, bool), String> {
+    /// Returns the run of `variant` with these latencies.
+    fn job(&self, variant: &Variant, latencies: u64) -> Job {
         let time = format!("{:.9}s", self.from.0 as f64 / 1e9);
         let mut more = vec!["--from".to_owned(), time, "--interleaving".into(), latencies.to_string()];
         more.extend(variant.without.iter().chain(&self.later).flat_map(|id| ["--without".to_owned(), id.clone()]));
-        let bug = Some(BugChoice(self.plan.bug));
-        let summary = try_with(&self.options.scenario, self.plan.seed, bug, &more)?;
-        Ok((summary.failed_with(&self.failure).is_some(), summary.result == RunResult::Violated))
+        Job::unsaved(&self.options.scenario, self.plan.given_seed(), Some(BugChoice(self.plan.bug)), &more)
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! This module may use `real`, `replay`, `serve` and `sweeps`.
 pub mod bench;
+pub mod branches;
 pub mod check_history;
 pub mod churn;
 pub mod common;

@@ -5,7 +5,7 @@ use std::{
     io::{self, BufWriter, Write},
     num::NonZeroUsize,
     path::{Path, PathBuf},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use detcd_engine::{
@@ -106,6 +106,27 @@ pub struct Results {
     host_files: bool,
 }
 
+impl Args {
+    /// Builds the plan of the run. If that fails, prints the errors and returns the exit code.
+    pub fn plan(&self) -> Result<Plan, u8> {
+        let plan = self.run.plan().map_err(|code| repro::exit_code_of_wrong_file(&self.run.scenario, code))?;
+        let plan = self.fork.apply(&self.run, Plan { trace: self.trace.clone(), ..plan })?;
+        Ok(self.repeat_spins.as_ref().map_or(plan.clone(), |spins| plan.repeating(spins)))
+    }
+
+    /// Whether the run may be repeated to check that it is deterministic. A run with `--no-save` is one of many
+    /// attempts, as in `shrink`, so it never is.
+    pub fn repeats(&self) -> bool {
+        !self.results.no_save
+    }
+
+    /// Prints and saves a run that was made elsewhere.
+    pub fn report(&self, plan: &Plan, run: &Run) {
+        let mut summary = Summary::new(&self.run.scenario.display().to_string(), plan, run, Duration::ZERO);
+        self.results.print_and_save(plan, run, &mut summary);
+    }
+}
+
 pub fn main(args: &Args) -> u8 {
     if args.dry_run
         && args.run.seed.is_none()
@@ -113,12 +134,8 @@ pub fn main(args: &Args) -> u8 {
     {
         return code;
     }
-    let plan = match args.run.plan() {
-        Ok(plan) => Plan { trace: args.trace.clone(), ..plan },
-        Err(code) => return repro::exit_code_of_wrong_file(&args.run.scenario, code),
-    };
-    let plan = match args.fork.apply(&args.run, plan) {
-        Ok(plan) => args.repeat_spins.as_ref().map_or(plan.clone(), |spins| plan.repeating(spins)),
+    let plan = match args.plan() {
+        Ok(plan) => plan,
         Err(code) => return code,
     };
     if let Err(error) = start_log(&args.log) {
@@ -134,9 +151,7 @@ pub fn main(args: &Args) -> u8 {
     };
     let started = Instant::now();
     let progress = RunProgress::new(&plan, args.results.json);
-    // A run with `--no-save` is one of many attempts, as in `shrink`, so it is never repeated to check that it is
-    // deterministic.
-    let execute = if args.results.no_save { runner::run } else { repetition::run };
+    let execute = if args.repeats() { repetition::run } else { runner::run };
     let run = execute(&plan, &|now| progress.show(now));
     progress.finish();
     let mut summary = Summary::new(&args.run.scenario.display().to_string(), &plan, &run, started.elapsed());

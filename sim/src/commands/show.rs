@@ -37,7 +37,8 @@ pub struct Args {
     at: Vec<Place>,
     /// Save the processes of this machine at that moment as core files, for gdb, Delve or py-spy
     ///
-    /// The output has the commands that open them. The files of an earlier call are replaced.
+    /// The output has the commands that open them. The files of an earlier call are replaced. Of several --at,
+    /// the last one counts.
     #[arg(long, value_name = "MACHINE", conflicts_with = "fork")]
     core: Option<String>,
     /// The folder in which --core saves its files, in a folder of their own
@@ -124,7 +125,11 @@ pub fn main(args: &Args) -> u8 {
     }
     let from = run.history[..count].last().map_or(Nanos(0), |event| event.at);
     if let Some(machine) = &args.core {
-        let at = if let Some(Place::Time(time)) = places.last() { *time } else { from };
+        let at = match args.at.last() {
+            Some(Place::Time(time)) => *time,
+            Some(_) => from,
+            None => cores::start_of_panic(&run, machine, from).unwrap_or(from),
+        };
         return cores::save(&plan, &run, machine, at, &args.runs).map_or_else(usage_error, |()| 0);
     }
     if args.fork {

@@ -1,6 +1,6 @@
 //! `shrink`: takes everything out of a failing run that its failure does not need.
 //!
-//! Each candidate is a repro file that runs in a process of its own. It is kept if the run still fails with the same
+//! Each candidate is a repro file that runs in a process of its own, or [in a branch](super::branches). It is kept if the run still fails with the same
 //! checker and cause. First the run is cut off at the violation, because nothing later can have led to it. Then faults
 //! are left out, the last ones first, because everything before them stays the same. Then it tries to leave out each
 //! remaining fault with different luck, meaning another order of tasks or another seed. See
@@ -25,7 +25,8 @@ use parking_lot::Mutex;
 use toml::{Table, Value};
 
 use super::{
-    common::{RunOptions, in_parallel, jobs_or_cores, parse_time, progress_bar, try_one, usage_error},
+    branches,
+    common::{Job, RunOptions, in_parallel, jobs_or_cores, parse_time, progress_bar, try_one, usage_error},
     significance::{RUNS_MAX, Rate},
 };
 
@@ -40,7 +41,8 @@ const NUMBERS: [(&str, &str, i64); 6] = [
 ];
 /// The settings that shrinking never removes, because their defaults would make a run longer, or because they define
 /// what is tested.
-const KEPT: [&str; 7] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder", "kubernetes", "compare"];
+const KEPT: [&str; 8] =
+    ["ends_early", "run_ms", "recovery_phase_ms", "programs", "checks", "folder", "kubernetes", "compare"];
 /// The shortest `run_ms` that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
 /// The number of other interleavings (orders of tasks) that the shrunk run is tried with.
@@ -88,7 +90,7 @@ pub fn main(args: &Args) -> u8 {
 
 fn shrink(args: &Args, plan: &Plan) -> Result<(), String> {
     let (file, seed, interleaving) = (&args.run.scenario, plan.seed, plan.interleaving);
-    let first = try_one(file, seed, interleaving, Some(BugChoice(plan.bug)))?;
+    let first = try_one(file, plan.given_seed(), interleaving, Some(BugChoice(plan.bug)))?;
     let known = plan.scenario.found.as_ref().map(|found| &found.failure);
     let failed = known.and_then(|failure| first.failed_with(failure)).or(first.failures.first());
     let Failed { failure, at_ms } = failed.cloned().ok_or_else(|| {
@@ -376,37 +378,46 @@ impl Shrinking<'_> {
         // comparison needs the whole one.
         let is_early =
             self.failed_at_ms.is_some_and(|ms| ms <= self.best.run_ms()) && !self.best.settings.contains_key("compare");
-        let (mut failing, runs, holding) = (Vec::new(), AtomicU64::new(0), &self.holding);
-        let work = |(at, repro): &(usize, &Repro)| {
-            let Found { seed, interleaving, bug, failure, .. } = &repro.found;
-            let file = dir.join(format!("{at}.toml"));
-            let mut candidate = if is_early { repro.with_short_recovery() } else { (*repro).clone() };
+        let failing = Mutex::new(Vec::new());
+        let runs = AtomicU64::new(0);
+        let holding = &self.holding;
+        let goes_on = || Instant::now() < ends && (!one_is_enough || failing.lock().is_empty());
+        // Writes the file of a candidate, unless it is known to hold.
+        let prepare = |at: &usize| {
+            let repro = &candidates[*at];
+            let mut candidate = if is_early { repro.with_short_recovery() } else { repro.clone() };
             candidate.found.idle.clear(); // The list of idle faults makes no difference to the run.
             let text = candidate.to_string();
-            if holding.lock().contains(&text) {
-                return None;
-            }
-            let is_written = Instant::now() < ends && fs::write(&file, &text).is_ok();
-            runs.fetch_add(u64::from(is_written), Relaxed);
-            // An invalid candidate ends without a summary.
-            let summary =
-                is_written.then(|| try_one(&file, *seed, *interleaving, Some(BugChoice(*bug))).ok()).flatten();
-            let fails = |summary: &Summary| {
-                let failed = summary.failed_with(failure);
-                failed.is_some_and(|failed| !is_early || failed.at_ms.is_some_and(|ms| ms <= repro.run_ms()))
-            };
-            let summary = summary.filter(fails);
-            if is_written && summary.is_none() {
-                holding.lock().insert(text);
-            }
-            summary
+            let file = dir.join(format!("{at}.toml"));
+            let Found { seed, interleaving, bug, .. } = repro.found;
+            let options = ["--interleaving".to_owned(), interleaving.to_string()];
+            let is_new = !holding.lock().contains(&text) && fs::write(&file, &text).is_ok();
+            is_new.then(|| (Job::unsaved(&file, seed, Some(BugChoice(bug)), &options), (*at, text)))
         };
-        in_parallel(jobs_or_cores(self.args.jobs), candidates.iter().enumerate(), work, |(at, _), summary| {
-            failing.extend(summary.map(|summary| (at, summary)));
-            !one_is_enough || failing.is_empty()
-        });
+        let work = |share: &&[usize]| {
+            let (jobs, written): (Vec<_>, Vec<_>) = share.iter().filter_map(prepare).unzip();
+            branches::run_all(&jobs, |number, result, _| {
+                let (at, text) = &written[number];
+                let fails = |summary: &Summary| {
+                    let failed = summary.failed_with(&candidates[*at].found.failure);
+                    let is_in_time = |ms| ms <= candidates[*at].run_ms();
+                    failed.is_some_and(|failed| !is_early || failed.at_ms.is_some_and(is_in_time))
+                };
+                runs.fetch_add(1, Relaxed);
+                // An invalid candidate ends without a summary.
+                match result.ok().filter(fails) {
+                    Some(summary) => failing.lock().push((*at, summary)),
+                    None => drop(holding.lock().insert(text.clone())),
+                }
+                goes_on()
+            })
+        };
+        let jobs = jobs_or_cores(self.args.jobs);
+        let numbers = Vec::from_iter(0..candidates.len());
+        let shares = numbers.chunks(branches::share(numbers.len(), jobs, self.best.has_programs()));
+        in_parallel(jobs, shares.take_while(|_| goes_on()), work, |_, goes_on| goes_on);
         self.runs += runs.into_inner();
-        failing
+        failing.into_inner()
     }
 
     fn write_best(&mut self) {

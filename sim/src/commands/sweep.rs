@@ -1,4 +1,5 @@
-//! `sweep`: many seeds of many scenarios, each in a process of its own, so that no run can influence another.
+//! `sweep`: many seeds of many scenarios, each in a process of its own, so that no run can influence another. The
+//! runs of a search [branch](super::branches) from one simulation.
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -17,14 +18,12 @@ use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
 use super::{
-    common::{
-        RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, remove_surveys, run_one, try_with,
-        usage_error,
-    },
+    branches::{self, Origin},
+    common::{Job, RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, try_with, usage_error},
     fresh_seeds,
     interruption::{await_signal, interruptible, is_interrupted},
 };
-use crate::sweeps::{Inputs, Row, Totals, publish, rows, terminal};
+use crate::sweeps::{Batches, Inputs, Row, Totals, publish, rows, terminal};
 
 /// One run in this many is executed twice, to check that it is deterministic.
 const REPEATED: u64 = 20;
@@ -135,12 +134,14 @@ type Item = (PathBuf, u64);
 
 pub fn main(args: &Args) -> u8 {
     let args = &Args { scenarios: args.scenarios.iter().flat_map(|path| scenarios_of(path)).collect(), ..args.clone() };
-    for scenario in &args.scenarios {
-        if let Err(code) = load_scenario(scenario) {
-            return code;
+    let mut searches = BTreeSet::new();
+    for path in &args.scenarios {
+        match load_scenario(path) {
+            Ok(scenario) => searches.extend(scenario.programs.search.map(|_| path.clone())),
+            Err(code) => return code,
         }
     }
-    sweep(args).unwrap_or_else(usage_error)
+    sweep(args, searches).unwrap_or_else(usage_error)
 }
 
 /// Returns the scenarios in this folder and below it, or the scenarios of this family. Any other path is returned as it
@@ -168,7 +169,8 @@ fn is_scenario(file: &Path) -> bool {
         && !file.file_stem().is_some_and(|name| OTHER_FILES.iter().any(|other| name == *other))
 }
 
-fn sweep(args: &Args) -> Result<u8, String> {
+/// `searches` are the scenarios with `[search]`.
+fn sweep(args: &Args, searches: BTreeSet<PathBuf>) -> Result<u8, String> {
     let commit = rows::commit(&args.scenarios);
     let mut results = args.results.as_deref().map(|dir| Results::open(dir, args.shard, &commit)).transpose()?;
     let seeds = args.seeds.unwrap_or_else(|| {
@@ -197,33 +199,28 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let planned = count.div_ceil(shard.of as u64);
     let (started, bar) = (Instant::now(), progress_bar(100));
     bar.set_message("the first runs have begun");
-    let mut progress =
+    let progress =
         Progress { started, time: args.time, skipped: totals.runs, planned, bar: bar.clone(), printed: started };
-    let all = (seeds.first..=seeds.last).flat_map(|seed| args.scenarios.iter().map(move |path| (path.clone(), seed)));
-    let items = all.filter(|item| shard.has(item) && !done.contains(item));
-    let items = items.take_while(|_| args.time.is_none_or(|time| started.elapsed() < time));
-    let sweep = Mutex::new(Sweep { args, saved_runs: saved_runs.clone(), results, totals, write_error: None });
-    let work = |item: &Item| run(args, &saved_runs, item);
-    let add = |_, summary| {
-        // Ctrl-C also ends the runs in progress, which must not count as failures.
-        if is_interrupted() {
-            return false;
-        }
-        let mut sweep = sweep.lock();
-        let goes_on = sweep.add(summary);
-        progress.show(&sweep.totals);
-        goes_on
-    };
+    let is_wanted = |item: &Item| shard.has(item) && !done.contains(item);
+    let has_time = || args.time.is_none_or(|time| started.elapsed() < time);
+    let batches = Batches::new(&args.scenarios, seeds.first..=seeds.last, searches, args.jobs, is_wanted);
+    let sweep =
+        Mutex::new(Sweep { args, saved_runs: saved_runs.clone(), results, totals, progress, write_error: None });
+    // Ctrl-C also ends the runs in progress, which must not count as failures.
+    let add = |summary| !is_interrupted() && sweep.lock().add(summary) && has_time();
+    let work = |(scenario, seeds): &(PathBuf, Vec<u64>)| run(args, &saved_runs, scenario, seeds, add);
     let report_so_far = || {
         bar.finish_and_clear();
-        remove_surveys();
         // Ignore write errors, because Ctrl-C may also have killed the process that reads this output.
         let _ = writeln!(io::stderr(), "{}: the sweep was interrupted", program::name());
         if !args.json {
             let _ = write!(io::stdout(), "{}", terminal(&sweep.lock().totals, &saved_runs));
         }
     };
-    interruptible(|| in_parallel(args.jobs, items, work, add), report_so_far);
+    interruptible(
+        || in_parallel(args.jobs, batches.take_while(|_| has_time()), work, |_, goes_on| goes_on),
+        report_so_far,
+    );
     bar.finish_and_clear();
     sweep.into_inner().finish()
 }
@@ -233,6 +230,7 @@ struct Sweep<'a> {
     saved_runs: PathBuf,
     results: Option<Results>,
     totals: Totals,
+    progress: Progress,
     write_error: Option<io::Error>,
 }
 
@@ -251,6 +249,7 @@ impl Sweep<'_> {
             // If the removal fails, the saved run only wastes space, so the error is ignored.
             let _ = fs::remove_dir_all(self.saved_runs.join(saved));
         }
+        self.progress.show(&self.totals);
         self.write_error.is_none() && !(self.args.fail_fast && self.totals.result() == RunResult::Violated)
     }
 
@@ -284,16 +283,26 @@ fn is_planned(args: &Args, seeds: Seeds, summary: &Summary) -> bool {
         }
 }
 
-/// Executes a run. One run in [`REPEATED`] is executed a second time, and both executions must be identical.
-fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
-    let bug = args.inject_bug;
+/// Executes these runs of a scenario, and saves those that do not hold. Returns false once `add` has.
+fn run(args: &Args, saved_runs: &Path, scenario: &Path, seeds: &[u64], add: impl Fn(Summary) -> bool) -> bool {
+    let options = vec!["--host-files".into(), "--runs".into(), saved_runs.into()];
+    let job =
+        |seed: &u64| Job { scenario: scenario.to_owned(), seed: *seed, bug: args.inject_bug, options: options.clone() };
+    let jobs = Vec::from_iter(seeds.iter().map(job));
+    branches::run_all(&jobs, |number, result, origin| add(confirm(&jobs[number], result, origin)))
+}
+
+/// Returns the summary of a run. One run in [`REPEATED`] is executed a second time, and both executions must be
+/// identical. A sample of the branches has already been compared with runs from the start.
+fn confirm(Job { scenario, seed, bug, .. }: &Job, result: Result<Summary, String>, origin: Origin) -> Summary {
+    let bug = *bug;
     let failed = |summary: Summary, checker: &str, expected: &str, why: String| Summary {
         result: RunResult::Violated,
         failures: vec![Failed { failure: Failure::new(checker, expected), at_ms: None }],
         why: vec![why],
         ..summary
     };
-    let summary = match run_one(scenario, *seed, bug, saved_runs) {
+    let summary = match result {
         Ok(summary) => summary,
         Err(error) => {
             await_signal();
@@ -304,7 +313,7 @@ fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
         }
     };
     let is_repeated = Seed(*seed).child(&summary.scenario, 0).0.is_multiple_of(REPEATED);
-    if summary.result != RunResult::Holds || !is_repeated {
+    if summary.result != RunResult::Holds || !is_repeated || origin == Origin::Branch {
         return summary;
     }
     match try_with(scenario, *seed, bug, &[&["--repeat-spins".to_owned()], &summary.spins[..]].concat()) {

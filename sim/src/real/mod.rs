@@ -23,6 +23,7 @@ use detcd_core::{
 use detcd_engine::{
     repetition,
     runner::{self, Plan, Shared},
+    spins,
 };
 use detcd_history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request};
 use detcd_node::runtime::host::Net;
@@ -100,7 +101,7 @@ pub fn run_guests(plan: &Plan, binary: &Binary) -> Run {
         let binary = binary.clone();
         runner::execute(plan, &|_| {}, move |plan, shared| async move { drive_guests(&plan, &shared, &binary).await })
     };
-    let mut run = runner::until_spins_are_known(plan, execute);
+    let mut run = spins::until_known(plan, execute);
     repetition::confirm(&mut run, plan, execute);
     run
 }

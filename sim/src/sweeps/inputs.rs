@@ -11,7 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use detcd_engine::report::repro::environment::hash_file;
+use detcd_sim_core::scenario::programs::hash_file;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The name of the folder with the lists. It is in the same directory as the result files.

@@ -183,19 +183,17 @@ def run_as_guest(suite: Suite, tests: list[str], progress: Progress, log: TextIO
     scenario = suite.folder / "scenario.toml"
     scenario.write_text(SCENARIO.format(command=json.dumps(suite.command(tests))))
     now = since = 0.0
-    is_repetition = False
     with started([install.simulator(), "run", str(scenario), "--no-save", "--log", "programs=info"]) as output:
         progress.real_since = time.monotonic()
         for line in lines(output, progress, GUEST_REAL_SECONDS_MAX):
             if not (printed := install.PRINTED.match(line)):
                 print(line, file=log)
                 continue
-            # The simulator executes a failing run again before it reports the cause, which belongs in the log.
-            is_repetition |= float(printed["time"]) < now
-            now = float(printed["time"])
-            if is_repetition:
+            # A run begins again if it has found a loop that spins, and before the cause of a failure is reported.
+            if float(printed["time"]) < now:
                 progress.real_since = time.monotonic()
                 continue
+            now = float(printed["time"])
             if printed["machine"] == "tests":
                 print(f"{now:11.6f}s {printed['line']}", file=log)
                 if progress.read(printed["line"]):

@@ -72,7 +72,7 @@ def run(scenario: Path, seed: int, turn: int = 0) -> dict[str, Any]:
     if done.returncode or not summary:
         why = summary.get("why") or log_of(scenario).read_text(errors="replace").splitlines()[-10:]
         raise Failed("\n  ".join([f"{setting} ends with code {done.returncode}", *why]))
-    if scenario.parent.parent == HERE:
+    if scenario.parent in (HERE / "libraries", HERE / "servers"):
         check_rounds(scenario)
     return summary | {"setting": setting}
 

@@ -6,9 +6,9 @@ use detcd_history::Text;
 use detcd_world::{
     clock::SimClock,
     disk::{FaultId, Faults, Paths},
+    executor::dormant,
     seed::Seed,
 };
-use futures::channel::oneshot;
 use parking_lot::MappedMutexGuard;
 use regex_lite::Regex;
 
@@ -109,7 +109,7 @@ pub trait ProgramDisk: Send + Sync {
 
     /// Returns a receiver that resolves when the machine reaches the trigger. The machine then stands still for a
     /// moment, so that the receiver can act first.
-    fn wait_for(&self, trigger: FileTrigger) -> oneshot::Receiver<()>;
+    fn wait_for(&self, trigger: FileTrigger) -> dormant::Receiver<()>;
 
     /// Returns some paths on which the machine has made this kind of operation while a trigger was waiting.
     fn paths_seen(&self, kind: DiskOpKind) -> BTreeSet<String>;
@@ -133,7 +133,7 @@ pub trait ProgramCalls: Send + Sync {
 
     /// Returns a receiver that gets the name of the machine that reaches the trigger. The write then stands still for a
     /// moment, so that the receiver can act first.
-    fn wait_for(&self, trigger: WriteTrigger) -> oneshot::Receiver<Text>;
+    fn wait_for(&self, trigger: WriteTrigger) -> dormant::Receiver<Text>;
 }
 
 /// Says which calls a fault hits, and how.

@@ -7,7 +7,9 @@
 //! Invariants:
 //! - Every fault that was injected ends, at the latest when all faults do.
 //! - Faults that overlap are independent: none ends another one, and each counts its own effects.
+mod dormant;
 mod targets;
+mod variants;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -21,6 +23,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use parking_lot::Mutex;
 
 use self::targets::Chosen;
+pub use self::{dormant::DormantFaults, variants::Variants};
 pub use crate::faults::context::Injected;
 use crate::{
     faults::{
@@ -63,6 +66,18 @@ pub fn fault_stats(fault_stats: &FaultStatsMap) -> Vec<FaultStats> {
     fault_stats.lock().values().cloned().collect()
 }
 
+/// Returns the statistics of one variant, from those of a simulation that had several.
+pub fn stats_of_variant(schedule: &Schedule, all: &[FaultStats]) -> Vec<FaultStats> {
+    let with_counts = |FaultStats { name, kind, planned, .. }| {
+        let counts = all.iter().find(|stats| stats.name == name).cloned().unwrap_or_default();
+        FaultStats { name, kind, planned, ..counts }
+    };
+    count_planned(schedule).into_values().map(with_counts).collect()
+}
+
+/// Waits for the cue of a fault, and gives its targets.
+type Cued<'a> = LocalBoxFuture<'a, Option<Chosen>>;
+
 #[derive(Clone)]
 pub struct Injector {
     pub fault_stats: FaultStatsMap,
@@ -97,6 +112,26 @@ pub struct InjectorOptions {
 
 impl Injector {
     pub fn start(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
+        let injector = Injector::new(cluster, recorder, schedule, options);
+        executor::spawn(injector.clone().inject_all(schedule.faults.clone()));
+        injector
+    }
+
+    /// Like [`Injector::start`], for a run with guests. There is a schedule for each variant. They must agree in their
+    /// lasting faults, and in whether they change the membership.
+    pub fn start_dormant(
+        cluster: &Cluster,
+        recorder: &Recorder,
+        schedules: &[Schedule],
+        options: InjectorOptions,
+        variants: Variants,
+    ) -> (Injector, DormantFaults) {
+        let injector = Injector::new(cluster, recorder, &schedules[0], options);
+        injector.fault_stats.lock().extend(schedules[1..].iter().flat_map(count_planned));
+        (injector.clone(), DormantFaults::start(injector, schedules, variants))
+    }
+
+    fn new(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
         let InjectorOptions {
             initial_members,
             seed,
@@ -133,7 +168,6 @@ impl Injector {
             membership_order: schedule.faults.iter().find(changes_membership).map(|planned| planned.order),
         };
         injector.context.record_healthy();
-        executor::spawn(injector.clone().inject_all(schedule.faults.clone()));
         injector
     }
 
@@ -183,11 +217,7 @@ impl Injector {
                 }
                 Start::When { .. } => {
                     let Some(all) = triggered.remove(&planned.id.name) else { continue };
-                    executor::spawn(async move {
-                        for planned in all {
-                            injector.inject_when_triggered(&planned).await;
-                        }
-                    });
+                    executor::spawn(async move { injector.inject_each_when_triggered(all, None).await });
                 }
             }
         }
@@ -207,7 +237,7 @@ impl Injector {
                         injector.context.time.sleep_until(at).await;
                         injector.inject_soon(&planned).await;
                     }
-                    Start::When { .. } => injector.inject_when_triggered(&planned).await,
+                    Start::When { .. } => injector.inject_when_triggered(&planned, None).await,
                 }
             }
         }
@@ -341,16 +371,24 @@ impl Injector {
         }
     }
 
+    /// Injects the faults of one entry, one after another. `cued` already waits for the cue of the first one.
+    async fn inject_each_when_triggered(&self, faults: Vec<PlannedFault>, mut cued: Option<Cued<'static>>) {
+        for planned in faults {
+            self.inject_when_triggered(&planned, cued.take()).await;
+        }
+    }
+
     /// Injects the fault at the moment of its cue. If the fault cannot be injected at that moment, it waits until the
     /// cue comes again.
-    async fn inject_when_triggered(&self, planned: &PlannedFault) {
+    async fn inject_when_triggered(&self, planned: &PlannedFault, mut cued: Option<Cued<'static>>) {
         let Start::When { ref cue, from, until } = planned.start else { unreachable!("it has a time") };
         let time = &self.context.time;
         let mut obstacle = None;
         time.sleep_until(from).await;
         loop {
             let left = until.saturating_sub(time.now());
-            let Some(Some(targets)) = executor::timeout(left, self.wait_for_cue(planned, cue)).await else {
+            let cued: Cued<'_> = cued.take().unwrap_or_else(|| Box::pin(self.wait_for_cue(planned, cue)));
+            let Some(Some(targets)) = executor::timeout(left, cued).await else {
                 return self.give_up(planned, obstacle.unwrap_or_else(|| self.why_never_cued(planned, cue)));
             };
             if time.now() >= planned.dropped_at {

@@ -153,7 +153,7 @@ impl Summary {
         let (losses, lost_files) = lost::count(&run.history);
         Summary {
             scenario: file.to_owned(),
-            seed: plan.seed,
+            seed: plan.given_seed(),
             bug: plan.bug.map(|bug| bug.to_string()),
             is_bug_of_file: plan.bug.is_some() && plan.bug == plan.scenario.bug(),
             options: options(plan),

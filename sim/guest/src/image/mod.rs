@@ -27,6 +27,13 @@ pub(crate) use self::{
 /// The environment variable that names the folder for unpacked images.
 pub const CACHE: &str = "DETCD_CACHE";
 
+/// Returns the folder in which the simulator keeps what it can make again.
+pub fn cache_folder() -> Option<PathBuf> {
+    let of_home = || Some(Path::new(&env::var_os("HOME")?).join(".cache"));
+    let of_user = || Some(env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(of_home)?.join("detcd"));
+    env::var_os(CACHE).map(PathBuf::from).or_else(of_user)
+}
+
 /// The images that this process has read, by their folders in the cache.
 static OPENED: Mutex<BTreeMap<PathBuf, Arc<Image>>> = Mutex::new(BTreeMap::new());
 
@@ -71,9 +78,7 @@ impl Image {
     /// # Errors
     /// Fails if the image is damaged or is not for x86-64, or if the cache cannot be written.
     pub fn open(path: &Path) -> io::Result<Arc<Image>> {
-        let of_home = || Some(Path::new(&env::var_os("HOME")?).join(".cache"));
-        let of_user = || Some(env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(of_home)?.join("detcd"));
-        let cache = env::var_os(CACHE).map(PathBuf::from).or_else(of_user).unwrap_or_default();
+        let cache = cache_folder().unwrap_or_default();
         let images = cache.join("images");
         let made = if cache.as_os_str().is_empty() {
             Err(io::ErrorKind::NotFound.into())

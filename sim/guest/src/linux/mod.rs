@@ -8,7 +8,9 @@
 //! 5. `kernel` is the state of the running machine: its processes with their threads, signals and futexes.
 //! 6. `calls` answers each system call.
 //! 7. `scheduler` chooses the thread that runs next.
+//! 8. `branch` forks the simulator with all its guests.
 mod abi;
+mod branch;
 mod calls;
 mod clock;
 mod code;
@@ -25,7 +27,7 @@ use std::{future::poll_fn, rc::Rc};
 
 use futures::{FutureExt, future::LocalBoxFuture};
 
-pub use self::{code::cpu::features as cpu_features, fs::Disk, tracee::check_host};
+pub use self::{branch::branch, code::cpu::features as cpu_features, fs::Disk, tracee::check_host};
 use self::{kernel::Kernel, scheduler::Scheduler};
 use crate::{Command, Control, Error, Exit, Machine, Options};
 

@@ -24,9 +24,8 @@ use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
 pub const LOCK_FUNCTIONS: [&str; 2] = ["acquire", "release"];
-const FUNCTIONS: [&str; 10] = ["read", "write", "cas", "get", "put", "append", "delete", "acquire", "release", "add"];
-
-const NO_TRANSACTIONS: &str = "an operation on one register, key or lock; transactions are not read, Elle checks them";
+const FUNCTIONS: &str =
+    "read write cas get put append delete acquire release add txn enqueue dequeue drain send poll assign subscribe";
 
 /// Field names that other programs use instead of `value` for the result of a read. If such a field were ignored, the
 /// read would seem to have found nothing.
@@ -86,7 +85,7 @@ impl Event<'_> {
 /// Returns the client name of a process, or `None` if the process is not a client.
 fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
     if process.starts_with(':') {
-        let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.contains(&name));
+        let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.split(' ').any(|known| known == name));
         return Ok((uses_store && edn::name(process) != Some("nemesis")).then(|| process.to_owned()));
     }
     if process.starts_with('"') {
@@ -158,11 +157,9 @@ fn of_record<'a>(record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(Option<Event<
     };
     let phase = phase(record, required("type")?.text)?;
     // Recognise Elle's transactions even without an `:f` field, which Elle's examples lack.
-    let first_element = field("value").and_then(|value| edn::elements(value)?.next()?.ok());
-    if field("f").is_none() && first_element.and_then(edn::elements).is_some() {
-        return Err(record.expected(NO_TRANSACTIONS));
-    }
-    let function = function(record, required("f")?.text)?;
+    let first_element = || field("value").and_then(|value| edn::elements(value)?.next()?.ok());
+    let is_bare_transaction = field("f").is_none() && first_element().and_then(edn::elements).is_some();
+    let function = if is_bare_transaction { "txn" } else { function(record, required("f")?.text)? };
     for name in ["process", "type", "f", "key", "value"] {
         if fields.iter().filter(|[key, _]| key.text.strip_prefix(':') == Some(name)).nth(1).is_some() {
             return Err(record.expected(format!("the field `:{name}` only once, and a record for each event")));
@@ -187,11 +184,7 @@ fn phase(event: Excerpt, keyword: &str) -> Result<Phase, ParseError> {
 }
 
 fn function<'a>(event: Excerpt, keyword: &'a str) -> Result<&'a str, ParseError> {
-    match edn::name(keyword) {
-        Some("txn") => Err(event.expected(NO_TRANSACTIONS)),
-        Some(name) => Ok(name),
-        None => Err(event.expected(format!("a function such as :read instead of `{keyword}`"))),
-    }
+    edn::name(keyword).ok_or_else(|| event.expected(format!("a function such as :read instead of `{keyword}`")))
 }
 
 /// Reads a file with one event per line. If the first line begins with an event, the file is a `history.txt` and may

@@ -92,7 +92,7 @@ impl Pairs {
                 RegisterAction::Cas { from: value_of(from)?, to: value_of(to)?, swapped: is_answer.then_some(true) }
             }
             _ => {
-                let expected = "the function :read, :write or :cas of a register; histories of queues, counters and \
+                let expected = "the function :read, :write or :cas of a register; histories of counters, banks and \
                                 the like are not read";
                 return Err(event.excerpt.expected(expected));
             }

@@ -20,7 +20,8 @@
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
 //!
-//! `sets.rs` reads the ops `add` and `read` from lines of the same form.
+//! `sets.rs` reads the ops `add` and `read` from lines of the same form, and `workloads` those of transactions,
+//! queues and logs.
 //!
 //! Calls and returns may both have a `time`. Alternatively, each line may be a whole operation, with the fields of a
 //! call and of a return, provided that the file has no separate return lines. In that form, `call` and `return` are
@@ -60,6 +61,11 @@ pub trait FromLine: Sized {
 
     /// Whether the field `value` belongs to the answer.
     fn reads(&self) -> bool;
+}
+
+/// Returns the field `op` of each line that has one.
+pub fn ops(text: Excerpt) -> impl Iterator<Item = String> {
+    text.lines().map_while(|line| Fields::of(line).ok()).filter_map(|fields| fields.text("op").ok())
 }
 
 /// Returns whether the lines are about sets: one of them adds an element, or answers a `read` with a list.
@@ -221,7 +227,10 @@ impl<'a> Fields<'a> {
                 Ok(KvAction::Cas { from: self.text_or_null("from")?, to: self.text_or_null("to")?, swapped: None })
             }
             "delete" => Ok(KvAction::Delete),
-            _ => Err(self.line.expected("the op get, put, append, cas or delete, or for a set the ops add and read")),
+            _ => Err(self.line.expected(
+                "the op get, put, append, cas or delete, or in all calls the ops of a set (add, read), of lists (txn), \
+                 of a queue (enqueue, dequeue, drain) or of a log (send, poll, drain)",
+            )),
         }
     }
 

@@ -10,6 +10,7 @@ mod locks;
 pub mod porcupine;
 mod sets;
 pub mod text;
+mod workloads;
 
 use serde::Serialize;
 
@@ -18,6 +19,7 @@ use self::{
     etcd_report::EtcdReport,
     events::{Event, Phase},
     json::Kind,
+    workloads::{Workload, refuse_other_claims},
 };
 use crate::{
     excerpt::{Excerpt, ParseError},
@@ -37,17 +39,11 @@ pub enum Format {
     Empty,
 }
 
-/// Searches a history for a linearization. `file` is its name in errors.
+/// Checks a history of any format. `file` is its name in errors.
 pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, Judgement), ParseError> {
     let text = Excerpt { file, line: 1, text };
     match json::kind(text)? {
-        Some(Kind::Lines) if json_lines::has_sets(text) => {
-            Ok((Format::JsonLines, judge_sets(text, &json_lines::parse_json_lines(text)?, options)?))
-        }
-        Some(Kind::Lines) => {
-            let history = json_lines::parse_json_lines(text)?;
-            Ok((Format::JsonLines, check_keys(text, &history, options.initial, options)?))
-        }
+        Some(Kind::Lines) => Ok((Format::JsonLines, check_lines(text, options)?)),
         Some(Kind::Jepsen) => check_events(text, &events::of_json_records(&json::records_as_edn(text)?)?, options),
         Some(Kind::EtcdOperations) => {
             let mut report = EtcdReport::default();
@@ -67,8 +63,25 @@ pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, J
     }
 }
 
-/// Checks the events. The calls decide which model is used: sets, locks, Porcupine's keys, or registers.
+fn check_lines(text: Excerpt, options: Options) -> Result<Judgement, ParseError> {
+    if let Some(workload) = Workload::of_lines(text) {
+        return workload.check(text, None, options);
+    }
+    refuse_other_claims(text, None, options.claims)?;
+    if json_lines::has_sets(text) {
+        return judge_sets(text, &json_lines::parse_json_lines(text)?, options);
+    }
+    check_keys(text, &json_lines::parse_json_lines(text)?, options.initial, options)
+}
+
+/// Checks the events. The calls decide what is checked: a [`Workload`], sets, locks, Porcupine's keys, or registers.
 fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Format, Judgement), ParseError> {
+    if let Some(workload) = Workload::of_events(events) {
+        return Ok((Format::Jepsen, workload.check(text, Some(events), options)?));
+    }
+    if !events.is_empty() {
+        refuse_other_claims(text, None, options.claims)?;
+    }
     match events.iter().find(|event| event.phase == Phase::Invoke) {
         _ if is_of_sets(events) => Ok((Format::Jepsen, judge_sets(text, &sets::history(events)?, options)?)),
         Some(first) if events::LOCK_FUNCTIONS.contains(&first.function) => {
@@ -135,6 +148,6 @@ pub fn check_text(
     initial: Option<&str>,
     budget: Option<crate::search::Budget>,
 ) -> Result<(Format, crate::verdict::Verdict), ParseError> {
-    let (format, judgement) = check_file(file, text, Options { initial, budget, order: None })?;
+    let (format, judgement) = check_file(file, text, Options { initial, budget, ..Options::default() })?;
     Ok((format, judgement.verdict))
 }

@@ -99,9 +99,9 @@ fn foreign_bytes_matter_only_in_what_is_checked() {
 
 #[test]
 fn a_format_that_is_not_read_is_named() {
-    check(r#"[{"process":0,"type":"invoke","f":"txn","value":[["r",1,null]]}]"#, "transactions are not read, Elle");
-    check("{:process 0, :type :invoke, :value [[:append 1 2]]}", "transactions are not read, Elle");
-    check("0 :invoke :enqueue 1", "histories of queues, counters and the like are not read");
+    check(r#"[{"process":0,"type":"invoke","f":"txn","value":[["w",1,2]]}]"#, "on registers or logs are not read");
+    check("{:process 0, :type :invoke, :value [[:w 1 2]]}", "on registers or logs are not read");
+    check("0 :invoke :transfer 1", "histories of counters, banks and the like are not read");
     check("{:stats {:count 9}, :valid? true}", "the results of Jepsen's checkers are not read");
     check(r#"{"src":"c1","dest":"n1","body":{"type":"read"}}"#, "Maelstrom's messages are not read");
     check(r#"{"Request":{"Key":"a"},"Responses":null}"#, "not a watch.json");

@@ -229,7 +229,7 @@ fn errors_have_file_line_and_expectation() {
          instead of `18446744073709551616`",
     );
     lines(&["0 :invoke :cas 4 5"], "1: expected a pair");
-    lines(&["0 :invoke :enqueue 4"], "1: expected the function :read, :write or :cas");
+    lines(&["0 :invoke :transfer 4"], "1: expected the function :read, :write or :cas");
     lines(&[call, call], "2: expected no call with the id 0");
     lines(&[call, lost, lost], "3: expected an open call with the id 0");
     lines(&[call, "0 :ok :write 5"], "2: expected a return of `write 4`");

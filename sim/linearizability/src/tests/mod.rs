@@ -25,6 +25,7 @@ mod etcd;
 mod files;
 mod forms;
 mod random;
+mod workloads;
 
 fn fixture(path: &str) -> String {
     let histories = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/histories"));
@@ -47,7 +48,7 @@ fn name(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Linearizable => "linearizable",
         Verdict::Violation(_) => "violation",
-        Verdict::Undecided { .. } => "undecided",
+        other => other.name(),
     }
 }
 
@@ -483,7 +484,7 @@ where
                 prop_assert!(!brute(&prefix(&history, at + 1)), "at {at}: {}", shown(&history));
                 violations.set(violations.get() + 1);
             }
-            Verdict::Undecided { why } => prop_assert!(false, "{why}"),
+            other => prop_assert!(false, "{other:?}"),
         }
         Ok(())
     });

@@ -140,6 +140,7 @@ fn compare_methods<M: Model<Op: Clone>>(
                 // Method 2, the model's check for impossible answers, finds only some violations, so it alone may be
                 // undecided.
                 Verdict::Undecided { .. } => method == 2,
+                Verdict::Holds { .. } | Verdict::Anomalies(_) => false,
             };
             assert!(is_right, "seed {seed}, method {method}: {verdict:?}{}", shown(&history));
         }

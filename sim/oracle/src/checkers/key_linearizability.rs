@@ -210,6 +210,9 @@ fn check_key(key: &str, history: &[Operation<KeyOp>]) -> Finding {
     match verdict {
         detcd_linearizability::Verdict::Linearizable => Ok(Counts { checked: history.len() as u64, undecided: 0 }),
         detcd_linearizability::Verdict::Undecided { why } => Err(Stop::Undecided(format!("key {key}: {why}"))),
+        detcd_linearizability::Verdict::Holds { .. } | detcd_linearizability::Verdict::Anomalies(_) => {
+            unreachable!("a search judges only linearizability")
+        }
         detcd_linearizability::Verdict::Violation(violation) => {
             let culprit = &violation.stuck[0];
             let last = violation.order.last().map_or(String::new(), |last| format!("; the last one before it: {last}"));

@@ -8,7 +8,7 @@ use detcd_sim_core::{
     faults::programs::{Action, CallKind, Failure, ProgramCalls, Rule, RuleId},
     monitor::trigger::{Moment, WriteTrigger},
 };
-use futures::channel::oneshot;
+use detcd_world::executor::dormant;
 use parking_lot::Mutex;
 
 use super::{
@@ -49,7 +49,7 @@ struct Waiter {
     count: u64,
     /// The calls whose answer completes the trigger, each with its machine.
     calls: Vec<(Text, u64)>,
-    sender: oneshot::Sender<Text>,
+    sender: dormant::Sender<Text>,
 }
 
 impl ProgramCalls for Interceptor {
@@ -66,8 +66,8 @@ impl ProgramCalls for Interceptor {
         removed.map_or(0, |(_, effects)| effects)
     }
 
-    fn wait_for(&self, trigger: WriteTrigger) -> oneshot::Receiver<Text> {
-        let (sender, receiver) = oneshot::channel();
+    fn wait_for(&self, trigger: WriteTrigger) -> dormant::Receiver<Text> {
+        let (sender, receiver) = dormant::channel();
         self.0.lock().waiters.push(Waiter { trigger, count: 0, calls: Vec::new(), sender });
         receiver
     }

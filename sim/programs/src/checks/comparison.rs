@@ -28,7 +28,22 @@ pub struct Comparison {
 
 impl Comparison {
     fn outcome(&self, log: &Log) -> Outcome {
-        log.recorder().with(|record| Outcome::of(&record.history, &self.machines))
+        // A recovery phase that has begun early may last longer than that of the runs without faults.
+        let late_ns_max = self.reference.as_ref().map_or(u64::MAX, |reference| reference.0[0].recovery_ns() / 2);
+        log.recorder().with(|record| Outcome::with_late_phase(&record.history, &self.machines, late_ns_max))
+    }
+
+    /// Whether the keys are as they end without faults.
+    pub fn has_same_keys(&self, log: &Log) -> bool {
+        self.reference.as_ref().is_ok_and(|reference| reference.has_same_keys(&self.outcome(log), &self.ignored))
+    }
+
+    /// Whether the programs have worked as they do without faults for long enough.
+    pub fn has_recovered(&self, log: &Log, has_had_its_time: bool) -> bool {
+        self.reference.as_ref().is_ok_and(|reference| match has_had_its_time {
+            true => reference.compare(&self.outcome(log), &self.ignored).1.is_empty(),
+            false => reference.has_recovered(&self.outcome(log), &self.ignored),
+        })
     }
 
     /// Called when the run is over. Fails the run if it differs, and returns the report row.

@@ -1,7 +1,8 @@
 //! Reads the marks with which programs print a history: one JSON object for each call to a store, and one for its end.
 //!
 //! The objects are those that `check-history` reads, either as JSON lines or as Jepsen's records. Each process numbers
-//! its calls by itself, so the numbers are replaced here by ones that are unique in the run.
+//! its calls by itself, so the numbers are replaced here by ones that are unique in the run. A process that
+//! starts again counts as a new client, because some isolation levels and message orders are promised to each client.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_history::{OperationPhase, ProgramEvent};
@@ -11,7 +12,7 @@ use serde_json::{Map, Value};
 const FORM: &str =
     r#"a JSON object such as {"call":1,"op":"put","key":"a","value":"b"} or {"return":1,"outcome":"ok"}"#;
 /// The fields that a report shows of a call and of its end.
-const SHOWN: [&str; 7] = ["op", "f", "key", "value", "from", "to", "swapped"];
+const SHOWN: [&str; 8] = ["op", "f", "key", "value", "from", "to", "swapped", "offset"];
 /// A report shows only the length of a longer list.
 const ELEMENTS_SHOWN: usize = 8;
 
@@ -20,6 +21,8 @@ pub struct Operations {
     /// The calls without an end, by their machine and by the id that their process has given them.
     open: BTreeMap<(String, String), Call>,
     last_number: u64,
+    /// The number of processes that have ended on each machine.
+    ended: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -38,12 +41,11 @@ impl Operations {
         let mut fields: Map<String, Value> = serde_json::from_str(mark).map_err(|_| FORM.to_owned())?;
         let (id_field, phase) = kind_of(&fields)?;
         let id = &fields[id_field];
-        let key = (machine.to_owned(), id.as_str().map_or_else(|| id.to_string(), str::to_owned));
+        let key = (machine.to_owned(), name(id));
         let now = SimTime::current().now();
         let Call { number, is_read, .. } = if phase == OperationPhase::Called {
             self.last_number += 1;
-            let op = fields.get("op").or(fields.get("f")).and_then(Value::as_str);
-            let call = Call { number: self.last_number, at: now, is_read: matches!(op, Some("get" | "read")) };
+            let call = Call { number: self.last_number, at: now, is_read: reads(&fields) };
             match self.open.insert(key, call) {
                 Some(_) => return Err(format!("an end of the open call {id} before its id is used again")),
                 None => call,
@@ -58,9 +60,13 @@ impl Operations {
             }
         };
         let text = describe(&fields, phase, is_read);
-        fields.insert(id_field.into(), number.into());
-        if id_field == "call" {
-            fields.insert("client".into(), machine.into());
+        if id_field != "process" {
+            fields.insert(id_field.into(), number.into());
+        }
+        if id_field != "return" {
+            let field = if id_field == "call" { "client" } else { "process" };
+            let client = self.client(machine, fields.get(field));
+            fields.insert(field.into(), client.into());
         }
         // Only the order of the lines counts, and Jepsen's indexes of different processes would contradict it.
         fields.remove("index");
@@ -68,9 +74,30 @@ impl Operations {
         Ok(ProgramEvent::Operation { number, phase, is_read, text: text.into(), line })
     }
 
+    /// Returns a name such as `db-1`, or `db-1/7 (start 2)` for the client 7 of the machine's second process.
+    fn client(&self, machine: &str, own: Option<&Value>) -> String {
+        let own = own.filter(|own| !own.is_null()).map_or(String::new(), |own| format!("/{}", name(own)));
+        let start = self.ended.get(machine).map_or(String::new(), |ended| format!(" (start {})", ended + 1));
+        format!("{machine}{own}{start}")
+    }
+
     /// Leaves the open calls of a machine without an end, because its process has ended.
     pub fn ended(&mut self, machine: &str) {
         self.open.retain(|(other, _), _| other != machine);
+        *self.ended.entry(machine.to_owned()).or_default() += 1;
+    }
+}
+
+fn name(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Returns whether a call reads. A transaction does if one of its steps does.
+fn reads(fields: &Map<String, Value>) -> bool {
+    let is_read = |op: &Value| matches!(op.as_str(), Some("get" | "read" | "r" | "dequeue" | "poll" | "drain"));
+    match fields.get("op").or(fields.get("f")) {
+        Some(op) if op != "txn" => is_read(op),
+        _ => fields.get("value").and_then(Value::as_array).is_some_and(|steps| steps.iter().any(|it| is_read(&it[0]))),
     }
 }
 

@@ -179,6 +179,11 @@ impl Reader {
         }
     }
 
+    /// Whether each line that must be printed was printed.
+    pub fn has_all_lines(&self) -> bool {
+        self.patterns.lock().iter().all(|(pattern, has_matched)| *has_matched || pattern.meaning != Meaning::Expected)
+    }
+
     /// Explains why a check was never evaluated, for example because no line matched its pattern.
     pub fn why_idle(&self, kind: Kind, name: &str) -> String {
         let patterns = self.patterns.lock();

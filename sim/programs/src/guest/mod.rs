@@ -3,6 +3,7 @@
 //! end too.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+pub mod cache;
 mod debugging;
 mod files;
 mod processes;
@@ -173,6 +174,12 @@ impl Guest {
         self.0.state.lock().is_done
     }
 
+    /// Whether the program has yet to start, to start again, or to end.
+    pub(super) fn is_pending(&self) -> bool {
+        let state = self.0.state.lock();
+        !state.is_done && (state.running.is_none() || self.0.setup.options.on_exit == OnExit::Done)
+    }
+
     /// Returns how many of the guest's exits count as evidence that the program works. An exit with an error that the
     /// scenario tolerates does not count, because the program might do nothing but fail.
     pub(super) fn checked_exits(&self) -> u64 {
@@ -336,7 +343,7 @@ impl Guest {
 
     /// Fails the run because of a loop that nothing ends. `thread` is a sentence, followed by a backtrace.
     fn report_loop(&self, thread: &str) {
-        let advice = "If this is as it should be, raise the program's spin_ms_max";
+        let advice = "If this is as it should be, set the program's spin_ms_max above the length of the loop";
         self.0.setup.log.blame(AbortKind::Loop, self.name(), format!("{} hangs: {thread}\n{advice}", self.name()));
     }
 
@@ -412,7 +419,12 @@ impl Guest {
         if self.0.setup.options.on_exit == OnExit::Done && !state.is_done {
             let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
             match &state.running {
-                Some(running) => self.fail(why, running),
+                Some(running) => {
+                    self.fail(
+                        format!("{why}\n`show --core {}` saves its threads for a debugger", self.name()),
+                        running,
+                    );
+                }
                 None => self.0.setup.log.blame(AbortKind::Program, self.name(), why),
             }
         }
@@ -495,7 +507,8 @@ impl ProgramMachine for Guest {
 
     fn power_off(&self, torn: Option<Seed>) -> bool {
         match torn {
-            Some(seed) => self.lose_power(&mut seed.rng()),
+            // The runs of a search share their seed, and must not all have the same luck.
+            Some(seed) => self.lose_power(&mut seed.child("at", SimTime::current().now().as_nanos() as u64).rng()),
             None => self.lose_power(&mut Zeros),
         }
     }

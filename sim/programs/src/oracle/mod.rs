@@ -1,6 +1,7 @@
 //! Judges a user's programs by the history of a run, without any code in the programs.
 //!
 //! - `outcome` sums up what the programs have achieved, and `reference` compares that with runs without faults.
+//!   `settled` tells when a run has caught up with those.
 //! - `places` lists the calls and watches of a run without faults, at which a search then injects its faults.
 //!   `files` adds the operations on files.
 //! - `operations` checks the calls to a store that programs have printed.
@@ -17,6 +18,7 @@ mod outcome;
 mod places;
 mod recovery;
 mod reference;
+mod settled;
 #[cfg(test)]
 mod tests;
 

@@ -1,6 +1,6 @@
 //! Checks the history that programs have printed, with the same checker as `check-history`.
 use detcd_history::{Event, OperationPhase, ProgramEvent, Stamped, Text};
-use detcd_linearizability::{self as linearizability, Judgement, Options, Order};
+use detcd_linearizability::{self as linearizability, Judgement, Located, Options, Order};
 use detcd_oracle::{
     checkers::{Verdict, Violation},
     describe,
@@ -39,7 +39,7 @@ pub fn printed_history(history: &[Stamped]) -> String {
 pub fn check_printed_history(history: &[Stamped], excuse: impl FnOnce(&str) -> Option<String>) -> Option<Verdict> {
     let lines: Vec<_> = lines(history).collect();
     lines.first()?;
-    let Judgement { verdict, counts, contradiction, last_checked, .. } = match judge(&printed_history(history)) {
+    let Judgement { verdict, claim, counts, contradiction, last_checked, notes, .. } = match judge(history) {
         Ok(judgement) => judgement,
         Err(error) => {
             let printer = lines.get(error.line as usize - 1).map(|line| describe::event(&line.stamped.event).0);
@@ -48,11 +48,15 @@ pub fn check_printed_history(history: &[Stamped], excuse: impl FnOnce(&str) -> O
             return Some(Verdict::Undecided { why });
         }
     };
-    let last_checked = last_checked.checked_sub(1).map_or(0, |index| lines[index as usize].stamped.sequence);
+    let last_checked = last_checked.checked_sub(1).map(|index| &lines[index as usize]);
+    let calls: Vec<_> = contradiction.iter().map(|line| lines[*line as usize - 1].number).collect();
+    let checked = counts.observed as u64;
     Some(match verdict {
         linearizability::Verdict::Violation(found) => {
-            let calls: Vec<_> = contradiction.iter().map(|line| lines[*line as usize - 1].number).collect();
             Verdict::Violated(violation(&lines, &calls, found.stuck[0].expected.join(" or ")))
+        }
+        linearizability::Verdict::Anomalies(all) => {
+            Verdict::Violated(anomaly(&lines, &calls, claim.unwrap_or_default(), all, notes))
         }
         _ if let Some(why) = unobserved_fault(history, last_checked) => match recovery::violation(history) {
             Some(violation) => excuse(&why).map_or(Verdict::Violated(violation), |why| Verdict::Undecided { why }),
@@ -62,7 +66,8 @@ pub fn check_printed_history(history: &[Stamped], excuse: impl FnOnce(&str) -> O
         linearizability::Verdict::Linearizable if !history.iter().any(acknowledges_write) => {
             Verdict::Undecided { why: NO_WRITE.into() }
         }
-        linearizability::Verdict::Linearizable => Verdict::Holds { checked: counts.observed as u64, undecided: 0 },
+        linearizability::Verdict::Linearizable => Verdict::Holds { checked, undecided: 0 },
+        linearizability::Verdict::Holds { unverified } => Verdict::Holds { checked, undecided: unverified as u64 },
     })
 }
 
@@ -71,9 +76,9 @@ fn acknowledges_write(stamped: &Stamped) -> bool {
     matches!(what, ProgramEvent::Operation { phase: OperationPhase::Succeeded, is_read: false, .. })
 }
 
-fn judge(text: &str) -> Result<Judgement, linearizability::ParseError> {
+fn judge(history: &[Stamped]) -> Result<Judgement, linearizability::ParseError> {
     let options = Options { order: Some(Order::Lines), ..Options::default() };
-    linearizability::check_file(HISTORY, text, options).map(|(_, judgement)| judgement)
+    linearizability::check_file(HISTORY, &printed_history(history), options).map(|(_, judgement)| judgement)
 }
 
 /// `calls` are the numbers of the calls that contradict each other. The last one has the wrong answer.
@@ -89,17 +94,38 @@ fn violation(lines: &[Line], calls: &[u64], expected: String) -> Violation {
         .between(events.collect())
 }
 
+/// Reports the first of these anomalies. `calls` are the numbers of its witnesses.
+fn anomaly(lines: &[Line], calls: &[u64], claim: String, mut all: Vec<Located>, notes: Vec<String>) -> Violation {
+    let mut anomaly = all.remove(0).anomaly;
+    let own: Vec<_> = lines.iter().filter(|line| calls.contains(&line.number)).collect();
+    for (witness, number) in anomaly.witnesses.iter_mut().zip(calls) {
+        let call = own.iter().find(|line| line.number == *number).expect("a witness has a call");
+        witness.text = format!("{} #{number} {}", describe::event(&call.stamped.event).0, witness.text);
+    }
+    let witnesses = anomaly.witnesses.iter().map(|witness| format!("{}: {}", witness.label, witness.text));
+    let others = all.iter().map(|other| format!("The history also has {}.", other.anomaly.name));
+    let notes = notes.iter().map(|note| format!("Note: {note}."));
+    let explanation = witnesses.chain(anomaly.sentences.clone()).chain(others).chain(notes);
+    let got = explanation.fold(anomaly.name.clone(), |got, line| format!("{got}\n    {line}"));
+    let drawing = anomaly.drawing().map(Into::into);
+    let events: Vec<_> = own.iter().map(|line| line.stamped.sequence).collect();
+    let last = *events.last().expect("an anomaly has witnesses");
+    Violation { drawing, ..Violation::new(anomaly.meaning, claim, got).at_event(last).between(events) }
+}
+
 /// Explains why the history proves nothing if no checked call began after the last fault did. `last_checked` is the
-/// number of the event that began the last checked call.
-fn unobserved_fault(history: &[Stamped], last_checked: u64) -> Option<String> {
+/// line that began the last checked call.
+fn unobserved_fault(history: &[Stamped], last_checked: Option<&Line>) -> Option<String> {
     let (begin, fault) = history.iter().rev().find_map(|stamped| match &stamped.event {
         Event::Fault { fault, on: true, is_harmless: false } => Some((stamped.sequence, fault)),
         _ => None,
     })?;
-    (last_checked < begin).then(|| {
+    let is_drain = |line: &Line| describe::event(&line.stamped.event).1.contains(" calls drain");
+    let read = if last_checked.is_some_and(is_drain) { "drain" } else { "read" };
+    last_checked.is_none_or(|line| line.stamped.sequence < begin).then(|| {
         format!(
-            "no read has succeeded after {} began, so a loss would not show. Let a client read until the run ends. If \
-             the store has not come back, `--log programs=info` shows why. If it needs more time, raise \
+            "no {read} has succeeded after {} began, so a loss would not show. Let a client {read} until the run ends. \
+             If the store has not come back, `--log programs=info` shows why. If it needs more time, raise \
              recovery_phase_ms",
             describe::id_of_fault(fault)
         )

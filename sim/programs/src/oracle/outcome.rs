@@ -76,6 +76,10 @@ impl Late {
         self.0[0] > 0 && self.0[1] > 0
     }
 
+    pub fn multiply(&mut self, factor: u64) {
+        self.0 = self.0.map(|count| count * factor);
+    }
+
     fn add(&mut self, half: Option<usize>) {
         half.into_iter().for_each(|half| self.0[half] += 1);
     }
@@ -101,9 +105,19 @@ struct Reader<'a> {
 
 impl Outcome {
     pub fn of(history: &[Stamped], machines: &Machines) -> Outcome {
+        Outcome::with_late_phase(history, machines, u64::MAX)
+    }
+
+    /// Returns the length of the recovery phase so far.
+    pub fn recovery_ns(&self) -> u64 {
+        self.recovery.map_or(0, |recovery| self.end - recovery)
+    }
+
+    /// Like [`Outcome::of`], but the late phase lasts at most this long.
+    pub fn with_late_phase(history: &[Stamped], machines: &Machines, late_ns_max: u64) -> Outcome {
         let end = history.last().map_or(0, |last| last.at.0);
         let recovery = history.iter().find(|it| it.event == Event::Phase(Phase::Recovery)).map(|it| it.at.0);
-        let late = recovery.map_or(u64::MAX, |recovery| recovery.midpoint(end));
+        let late = recovery.map_or(u64::MAX, |recovery| recovery.midpoint(end).max(end.saturating_sub(late_ns_max)));
         let (early_events, late_events) = history.split_at(history.partition_point(|it| it.at.0 < late));
         let mut reader = Reader { outcome: Outcome { recovery, end, ..Outcome::default() }, ..Reader::default() };
         for stamped in early_events {

@@ -30,6 +30,14 @@ pub fn violation(history: &[Stamped]) -> Option<Violation> {
     if count(true) != count(false) || fault as u64 > recovery.sequence {
         return None;
     }
+    // A dequeue shows no loss, but it does show that the store serves again.
+    let is_call = |it: &&Stamped| matches!(operation(it), Some((OperationPhase::Called, _)));
+    let first_later = number(history[fault..].iter().find(is_call)?);
+    let has_served =
+        |it: &Stamped| operation(it) == Some((OperationPhase::Succeeded, true)) && number(it) >= first_later;
+    if history[fault..].iter().any(has_served) {
+        return None;
+    }
     let has_failed =
         |it: &&Stamped| matches!(operation(it), Some((OperationPhase::Failed | OperationPhase::Unknown, true)));
     let failures: Vec<_> = history[fault..].iter().filter(has_failed).collect();

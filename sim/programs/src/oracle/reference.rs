@@ -10,7 +10,7 @@
 //! - The items of a list have another order, because they come from a hash map.
 //! - After a restart, it creates and deletes temporary keys again.
 //! - After a restart, it does not open a watch that it opens only on demand, as controller-runtime does.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Bound};
 
 use detcd_history::{Nanos, Stamped, family_of};
 use detcd_sim_core::{monitor::trigger::begins_with, scenario::programs::Machines};
@@ -44,6 +44,8 @@ pub struct Difference {
     pub text: String,
     /// Whether the difference would stay, even if the run went on.
     is_certain: bool,
+    /// Whether it is about what the programs do in the late phase, and not about the state of a key.
+    pub(super) is_of_work: bool,
 }
 
 /// The result of a comparison so far.
@@ -140,6 +142,7 @@ impl Comparison<'_> {
             program: own.writer.clone().or(first.writer.clone()),
             text: format!("{name} {text}"),
             is_certain,
+            is_of_work: false,
         }));
     }
 
@@ -154,8 +157,14 @@ impl Comparison<'_> {
 
     /// Finds an item that a list has in addition to those that it has without faults.
     fn extra_item(&self, name: &str, references: [&KeyHistory; 2], own: &KeyHistory) -> Option<(u64, String)> {
-        own.values.iter().find_map(|(field, got)| {
+        // A CustomResourceDefinition has thousands of fields, and only a new one can belong to a further item.
+        let mut new = own.values.iter().filter(|(field, _)| !references[0].values.contains_key(*field));
+        new.find_map(|(field, got)| {
             let item = &field[..=field.rfind(']')?];
+            let next = references[0].values.range::<str, _>((Bound::Included(item), Bound::Unbounded)).next();
+            if next.is_some_and(|(field, _)| field.starts_with(item)) {
+                return None;
+            }
             let list = &item[..=item.rfind('[')?];
             let [first, second] =
                 references.map(|it| Vec::from_iter(it.values.keys().filter(|it| it.starts_with(list))));
@@ -163,8 +172,7 @@ impl Comparison<'_> {
                 let changes = outcome.keys.get(name)?.changed.iter().filter(|(field, _)| field.starts_with(list));
                 changes.map(|(_, at)| *at).max()
             };
-            let is_extra = first == second && !first.iter().any(|field| field.starts_with(item));
-            (is_extra && self.has_settled(last_change) && !self.is_ignored(name, Some(field))).then(|| {
+            (first == second && self.has_settled(last_change) && !self.is_ignored(name, Some(field))).then(|| {
                 (own.changed[field], format!("ends with a longer list, because it has {field} = {}", values(got)))
             })
         })
@@ -244,6 +252,7 @@ impl Comparison<'_> {
                 program,
                 text,
                 is_certain: false,
+                is_of_work: true,
             });
         }
     }

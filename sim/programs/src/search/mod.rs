@@ -18,7 +18,7 @@ use detcd_world::seed::Seed;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-pub use self::survey::{CACHE, CalmRun, Runner};
+pub use self::survey::{COMMAND, CalmRun, Runner};
 use self::{chosen::Faults, survey::Survey};
 use crate::oracle::Reference;
 
@@ -45,6 +45,14 @@ pub struct Choice {
     pub position: u64,
     /// The length of the list.
     pub faults: u64,
+}
+
+impl Choice {
+    /// Returns how far the run's seed lies above the seed of its world. The single faults of one list all have the world
+    /// of its run without faults, so their runs can branch from one simulation. A mixture has a world of its own.
+    pub fn offset(self) -> u64 {
+        if self.position <= self.faults { self.position } else { 0 }
+    }
 }
 
 /// Makes the survey, and chooses the faults of this seed. Returns `None` if the scenario needs no survey.
@@ -131,8 +139,18 @@ pub fn describe(scenario: &Scenario, run: Runner) -> Result<String, String> {
     Ok(activity
         .into_iter()
         .chain(lines)
-        .chain([format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1)])
+        .chain([
+            format!("The seeds from {} on inject mixtures of these faults.\n", list.len() + 1),
+            estimate(&survey, list.len()),
+        ])
         .collect())
+}
+
+fn estimate(Survey { time, .. }: &Survey, faults: usize) -> String {
+    /// The runs of a sweep share their start, and most of them end early. That leaves about this part of each.
+    const SHARE: f64 = 0.35;
+    let minutes = (time.as_secs_f64() * SHARE * faults as f64 / 60.0).ceil();
+    format!("A sweep of the seeds 1..{faults} takes about {minutes} min with one job.\n")
 }
 
 /// Returns the scenario without its search, and with the `chosen` faults if there are any. Its text says the same.
@@ -141,6 +159,7 @@ fn with_faults(scenario: &Scenario, chosen: Option<&Faults>) -> Scenario {
     let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
     changed.programs.search = None;
     table.remove("search");
+    table.insert("ends_early".into(), scenario.programs.ends_early.into());
     // A search turns the comparison on, so the text has to name it once the search is gone.
     if scenario.programs.compare.is_some() {
         table.entry("compare").or_insert(Table::new().into());

@@ -1,32 +1,38 @@
 //! Runs a scenario twice without faults, and keeps what a search and a comparison need of these runs.
 use std::{
-    collections::BTreeSet,
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
     env,
-    fs::{self, File},
-    io::{self, Read, Write},
-    path::Path,
+    path::PathBuf,
+    time::Duration,
 };
 
 use detcd_history::{Ending, Event, ProgramEvent, Remark, Stamped};
 use detcd_oracle::{checkers::Verdict, describe};
 use detcd_sim_core::{monitor::watchdog::Abort, scenario::Scenario};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use toml::Table;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     PROGRAMS,
+    guest::cache::Entry,
     oracle::{Activity, Outcome, Places, Reference},
 };
 
-/// The environment variable that names a folder in which the processes of one command share their surveys.
-pub const CACHE: &str = "DETCD_SURVEYS";
+/// The environment variable that names another folder for surveys than the user's cache.
+const CACHE: &str = "DETCD_SURVEYS";
+/// The environment variable by which the processes of one command know each other.
+pub const COMMAND: &str = "DETCD_COMMAND";
 /// The seeds of the two runs. In a search, both stand for a run without faults.
 const SEEDS: [u64; 2] = [0, 1_000_000];
 /// The second run's wall clock is later by a day, an hour, a minute and a second, so that its timestamps differ.
 const LATER_S: u64 = 90_061;
 /// These fields of a scenario make no difference to a run without faults.
-const UNUSED: [&str; 7] = ["claim", "found", "environment", "faults", "expect", "search", "compare"];
+const UNUSED: [&str; 9] =
+    ["claim", "found", "environment", "spins", "ends_early", "faults", "expect", "search", "compare"];
+
+static KNOWN: Mutex<BTreeMap<String, Result<Survey, String>>> = Mutex::new(BTreeMap::new());
 
 /// Runs a scenario with a seed.
 pub type Runner<'a> = &'a dyn Fn(&Scenario, u64) -> CalmRun;
@@ -37,10 +43,15 @@ pub struct CalmRun {
     pub history: Vec<Stamped>,
     pub checkers: Vec<(&'static str, Verdict)>,
     pub abort: Option<Abort>,
+    pub host_files: Vec<PathBuf>,
+    /// The real time that the run has taken.
+    pub time: Duration,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Survey {
+    /// The real time of the quicker run.
+    pub time: Duration,
     pub reference: Reference,
     pub places: Places,
     /// The programs of which a machine has been the leader.
@@ -50,42 +61,51 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Makes the survey, or reads it from the folder that [`CACHE`] names.
+    /// Makes the survey, or reads it from the cache.
     ///
     /// # Errors
     /// Fails if a run without faults does not hold.
     pub fn of(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
-        let Some(folder) = env::var_os(CACHE) else { return Survey::make(scenario, run) };
-        // The cache only saves time, so a survey is made anew if the cache cannot be used.
-        Survey::cached(scenario, run, folder.as_ref()).unwrap_or_else(|_| Survey::make(scenario, run))
-    }
-
-    fn cached(scenario: &Scenario, run: Runner, folder: &Path) -> io::Result<Result<Survey, String>> {
         let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
         table.retain(|name, _| !UNUSED.contains(&name));
-        let hash = xxh3_64(format!("{table}{}", scenario.programs.folder().display()).as_bytes());
-        fs::create_dir_all(folder)?;
-        let mut file =
-            File::options().create(true).read(true).append(true).open(folder.join(format!("{hash:016x}")))?;
-        // Other processes wait here while the first one makes the survey.
-        file.lock()?;
-        let mut text = String::new();
-        if file.read_to_string(&mut text)? > 0 {
-            return Ok(serde_json::from_str(&text)?);
+        // Only the survey of a search records the operations on files.
+        let searched = scenario.programs.search.as_ref().map(|search| &search.on);
+        let key = format!("{table}{}{searched:?}", scenario.programs.folder().display());
+        let path = Entry::path(env::var_os(CACHE).map(PathBuf::from), "surveys", &key);
+        // A process that makes many runs needs each survey only once, even if it cannot use the cache.
+        let mut known = KNOWN.lock();
+        known.entry(key).or_insert_with(|| Survey::cached(scenario, run, path)).clone()
+    }
+
+    fn cached(scenario: &Scenario, run: Runner, path: Option<PathBuf>) -> Result<Survey, String> {
+        let mut entry = path.and_then(|path| Entry::open(&path));
+        let command = env::var(COMMAND).ok();
+        // A failure may be due to a limit of the computer, so it counts only for the command that has met it.
+        match entry.as_mut().and_then(Entry::read::<(Option<String>, Result<Survey, String>)>) {
+            Some((by, survey)) if survey.is_ok() || (by.is_some() && by == command) => return survey,
+            _ => {}
         }
-        let survey = Survey::make(scenario, run);
-        let _ = file.write_all(&serde_json::to_vec(&survey)?); // A file that is cut off fails to parse.
-        Ok(survey)
+        let files = RefCell::new(BTreeSet::new());
+        let survey = Survey::make(scenario, &|scenario, seed| {
+            let calm = run(scenario, seed);
+            files.borrow_mut().extend(calm.host_files.iter().cloned());
+            calm
+        });
+        entry.iter_mut().for_each(|entry| entry.write(files.take(), &(&command, &survey)));
+        survey
     }
 
     pub(super) fn make(scenario: &Scenario, run: Runner) -> Result<Survey, String> {
         let mut calm = Scenario { faults: Vec::new(), found: None, ..scenario.clone() };
         calm.programs.compare = None;
+        calm.programs.ends_early = false;
         let machines = calm.programs.tested_machines();
         let mut with_leader = BTreeSet::new();
         let mut activity = None;
+        let mut time = Duration::MAX;
         let mut observe = |seed| {
             let run = run(&calm, seed);
+            time = time.min(run.time);
             activity.get_or_insert_with(|| Activity::of(&run.history, &calm.programs));
             with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
             let date =
@@ -100,6 +120,7 @@ impl Survey {
         let (second, other_places) = observe(SEEDS[1])?;
         places.keep_common(&other_places);
         Ok(Survey {
+            time,
             reference: Reference([first, second]),
             places,
             with_leader,

@@ -87,7 +87,13 @@ fn searched(scenario: &Scenario, seed: u64) -> Searched {
     let reference = Reference(Default::default());
     choose_by(
         scenario,
-        Survey { reference, places: places(), with_leader: ["db".to_owned()].into(), activity: Activity::default() },
+        Survey {
+            time: Default::default(),
+            reference,
+            places: places(),
+            with_leader: ["db".to_owned()].into(),
+            activity: Activity::default(),
+        },
         seed,
     )
 }
@@ -224,7 +230,7 @@ fn the_last_six_digits_of_a_seed_choose_the_faults() {
 fn a_mixture_has_two_or_three_items_of_the_list() {
     let scenario = scenario(&[CLIENT], "");
     assert_eq!(mixture(&scenario, 24), [CLIENT_LIST[9], CLIENT_LIST[23]]);
-    assert_eq!(mixture(&scenario, 25), [CLIENT_LIST[0], CLIENT_LIST[10], CLIENT_LIST[19]]);
+    assert_eq!(mixture(&scenario, 25), [CLIENT_LIST[12], CLIENT_LIST[22], CLIENT_LIST[11]]);
 }
 
 #[test]

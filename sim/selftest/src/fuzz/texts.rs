@@ -29,8 +29,9 @@ pub static HISTORY: Reader = Reader {
     read: |input| {
         let Ok(text) = detcd_linearizability::decode("fuzz", input.to_vec()) else { return false };
         let check = |order| {
-            let options = Options { initial: None, budget: Some(Budget(1_000)), order };
-            detcd_linearizability::check_file("fuzz", &text, options).is_ok()
+            let options = Options { budget: Some(Budget(1_000)), order, wants_page: true, ..Options::default() };
+            let checked = detcd_linearizability::check_file("fuzz", &text, options);
+            checked.map(|(_, judgement)| judgement.page("fuzz", "")).is_ok()
         };
         [None, Some(Order::Lines), Some(Order::Time)].map(check).contains(&true)
     },
@@ -94,6 +95,26 @@ const ETCD_OPERATIONS: &str = r#"{"ClientId":1,"Call":1,"Return":2,"Output":{"Re
 "Output":{"Revision":2,"Range":{"Count":1,"KVs":[{"Key":"a","Value":{"Value":"1"},"ModRevision":2,"Version":1}]}}}
 {"ClientId":2,"Call":7,"Return":8,"Input":{"Type":"compact","Compact":{"Revision":2}},"Output":{"Revision":-1}}
 "#;
+const TRANSACTIONS: &str = "0 :invoke :txn [[:r 1 nil] [:append 2 1]]
+1 :invoke :txn [[:r 2] [:append 1 2] [:append 1 3]]
+0 :ok :txn [[:r 1 nil] [:append 2 1]]\n1 :ok :txn [[:r 2 []] [:append 1 2] [:append 1 3]]
+2 :invoke :txn [[:append 1 4]]
+2 :info :txn\n0 :invoke :txn [[:r 1 nil] [:r 2 nil]]\n0 :ok :txn [[:r 1 [2 3 4]] [:r 2 [1]]]\n";
+const TRANSACTION_LINES: &str = r#"{"client":1,"call":1,"return":2,"op":"txn","value":[["append",1,1]],"outcome":"ok"}
+{"client":1,"call":3,"return":4,"op":"txn","value":[["append",1,2],["r",1,[1,2]]],"outcome":"ok"}
+{"client":2,"call":5,"return":6,"op":"txn","value":[["r",1,[1]],["append",1,3]],"outcome":"ok"}
+"#;
+const QUEUE: &str = r#"{"client":1,"call":1,"return":2,"op":"enqueue","key":"q","value":1,"outcome":"ok"}
+{"client":1,"call":3,"return":4,"op":"enqueue","key":"q","value":2,"outcome":"ok"}
+{"client":2,"call":3,"return":5,"op":"dequeue","key":"q","outcome":"unknown"}
+{"client":3,"call":6,"return":7,"op":"drain","key":"q","value":[2],"outcome":"ok"}
+"#;
+const KAFKA: &str = "0 :invoke :assign [1]\n0 :ok :assign [1]\n1 :invoke :send [[:send 1 5] [:send 1 6]]
+1 :ok :send [[:send 1 [0 5]] [:send 1 [2 6]]]\n0 :invoke :poll [[:poll]]\n0 :ok :poll [[:poll {1 [[0 5]]}]]
+0 :invoke :poll [[:poll]]\n0 :ok :poll [[:poll {1 [[2 6]], 2 []}]]\n";
+const LOG_LINES: &str = r#"{"client":1,"call":1,"return":2,"op":"send","value":1,"offset":3,"outcome":"ok"}
+{"client":2,"call":3,"return":4,"op":"drain","from":2,"value":[[3,1]],"outcome":"ok"}
+"#;
 
 fn histories() -> Vec<Vec<u8>> {
     let utf16 = std::iter::once(0xfeff).chain(LOG.encode_utf16()).flat_map(u16::to_le_bytes).collect();
@@ -101,7 +122,8 @@ fn histories() -> Vec<Vec<u8>> {
     gzip.write_all(PORCUPINE.as_bytes()).expect("a Vec grows");
     let plain = [EDN, LOG, PORCUPINE, JSON_LINES, WHOLE_LINES, WITHOUT_TIMES, JOINED_LOGS, TIMES_THAT_GO_BACK]
         .map(|text| text.as_bytes().to_vec());
-    let brought = [JSON_RECORDS, LOCK, ETCD_OPERATIONS].map(|text| text.as_bytes().to_vec());
+    let brought = [JSON_RECORDS, LOCK, ETCD_OPERATIONS, TRANSACTIONS, TRANSACTION_LINES, QUEUE, KAFKA, LOG_LINES]
+        .map(|text| text.as_bytes().to_vec());
     let foreign = [b"WARN \xd5\n", LOG.as_bytes()].concat();
     plain.into_iter().chain(brought).chain([foreign, utf16, gzip.finish().expect("a Vec grows")]).collect()
 }

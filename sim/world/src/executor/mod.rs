@@ -10,6 +10,7 @@
 //! Invariants:
 //! - Nothing depends on real time, on addresses in memory, or on other threads, unless a task asks for it (`outside`).
 //! - A process that was killed runs no more. Its tasks are dropped one after the other, in random order.
+pub mod dormant;
 mod hyper_timer;
 mod libc;
 mod main_task;
@@ -119,6 +120,9 @@ impl Executor {
             if let Some(result) = main.take_result() {
                 return result;
             }
+            if dormant::run_next(|| self.world.timers.next()) {
+                continue;
+            }
             let has_passed = self.world.outside.wait(&self.world.timers) || self.world.timers.advance_to_next();
             assert!(has_passed, "all tasks wait, and nothing will ever wake them");
         }
@@ -138,6 +142,7 @@ impl Drop for Executor {
             return;
         }
         let _simulated = self.enter();
+        dormant::clear();
         let processes = std::mem::take(&mut *self.world.processes.lock());
         processes.iter().filter_map(WeakProcess::upgrade).for_each(|process| process.kill());
         self.world.run_ready(|| {});

@@ -43,7 +43,7 @@ pub fn has_ended(id: u32) -> bool {
 }
 
 /// Returns the children of a process, each followed by its own descendants.
-fn descendants(id: u32) -> Vec<u32> {
+pub fn descendants(id: u32) -> Vec<u32> {
     let parent = format!("\nPPid:\t{id}\n");
     let ids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let children = ids.filter(|id: &u32| status(*id).contains(&parent));

@@ -16,8 +16,9 @@ pub fn scenario_of(source: &str, arguments: &[&str], flags: &[&str]) -> Scenario
         _ => (&["/usr/bin/python3", &path], &["true"]),
     };
     let command = [start, arguments].concat();
-    let scenario =
-        Scenario::new(&format!("cluster.nodes = 0\n[[programs]]\nname = 'a'\ncommand = {command:?}\non_exit = 'done'\n"));
+    let scenario = Scenario::new(&format!(
+        "cluster.nodes = 0\n[[programs]]\nname = 'a'\ncommand = {command:?}\non_exit = 'done'\n"
+    ));
     let mut build = Command::new(compiler[0]);
     let output = build.args(&compiler[1..]).args(flags).arg(&path).current_dir(scenario.dir.path().join("in")).output();
     let output = output.unwrap_or_else(|error| panic!("{} does not start: {error}", compiler[0]));

@@ -10,7 +10,8 @@ fn debug(scenario: &Scenario, options: &[&str], debugger: &str, input: &str) -> 
     let lines = shown.expect(0, &[]).text.lines();
     let command = lines.map(str::trim).find(|line| line.starts_with(debugger)).expect(&shown.text);
     let script = format!("printf '{input}\\n' | {command} 2>&1");
-    let output = Command::new("sh").args(["-c", &script]).env("DEBUGINFOD_URLS", "").current_dir(&scenario.dir).output();
+    let output =
+        Command::new("sh").args(["-c", &script]).env("DEBUGINFOD_URLS", "").current_dir(&scenario.dir).output();
     String::from_utf8_lossy(&output.unwrap().stdout).into_owned()
 }
 
@@ -54,4 +55,11 @@ fn a_core_file_needs_a_machine_on_which_a_process_runs() {
     show("a", "1s").expect(64, &["no process runs there at 1.0"]);
     show("a", "9s").expect(64, &["no process runs there at 9.0"]);
     show("a", "3s").expect(0, &["process ", "gdb "]);
+}
+
+#[test]
+#[cfg_attr(any(no_guests, no_gdb), ignore = "needs gdb, Linux on x86-64, and ptrace")]
+fn the_core_file_of_a_panic_still_has_its_stack() {
+    let text = debug(&Scenario::of_steps(&["panic"], ""), &[], "gdb ", "backtrace");
+    assert!(text.contains("panic") && text.contains("take_all"), "{text}");
 }

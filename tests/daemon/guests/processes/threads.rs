@@ -7,13 +7,16 @@ use crate::daemon::guests::Scenario;
 /// The program prints how many rounds it has made, so equal hashes mean that its loop was left in the same round.
 #[track_caller]
 fn expect_end_and_one_hash(scenario: &Scenario) {
-    scenario.run().expect(0, &["a done after", &scenario.hash(1)]);
+    let hash = scenario.hash(1);
+    // The cache would repeat what the first run has found.
+    let _ = fs::remove_dir_all(scenario.dir.path().join("cache"));
+    assert!(!scenario.run().expect(0, &["a done after", &hash]).text.contains("done after -1"));
 }
 
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_thread_that_spins_lets_the_others_run() {
-    for kind in ["pause", "mutex", "count", "generated", "ping-pong"] {
+    for kind in ["pause", "mutex", "count", "generated", "ping-pong", "beat", "timer", "yield"] {
         expect_end_and_one_hash(&scenario_of("spin.c", &[kind], &["-O2"]));
     }
 }
@@ -58,6 +61,8 @@ fn a_loop_that_nothing_ends_is_named_and_its_repro_file_knows_it() {
     counts.run().expect(1, &["begins again", "in count_until_set", "a second run was the same"]);
     let repro = "reports/runs/in-scenario-1/repro.toml";
     assert!(fs::read_to_string(counts.dir.path().join(repro)).unwrap().contains("spins = [\"a "));
+    assert!(!counts.run().expect(1, &[]).text.contains("begins again"), "the cache knows the loop");
+    fs::remove_dir_all(counts.dir.path().join("cache")).unwrap();
     let again = counts.sim(&["run", repro, "--log", "programs=info"]);
     assert!(!again.expect(1, &["fails as it did"]).text.contains("begins again"));
 }
@@ -74,7 +79,8 @@ fn a_program_may_be_allowed_to_spin_and_still_gets_its_signals() {
 #[test]
 #[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
 fn an_endless_loop_that_looks_like_a_computation_is_named_after_its_limit() {
-    let report = scenario_of("spin.c", &["branch", "for ever"], &["-O1"]).sim(&["run", "in/scenario.toml", "--no-save"]);
+    let report =
+        scenario_of("spin.c", &["branch", "for ever"], &["-O1"]).sim(&["run", "in/scenario.toml", "--no-save"]);
     report.expect(1, &["VIOLATED: hang", "seconds of CPU time", "in branch_until_set"]);
 }
 

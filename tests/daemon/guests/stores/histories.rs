@@ -69,3 +69,43 @@ fn a_store_that_fails_every_read_after_the_faults_has_not_recovered() {
     // A client that soon stops asking does not show whether the store recovers.
     run(2).expect(2, &["no read has succeeded after kill/1 began"]);
 }
+
+/// Returns the two marks of a call with these fields, which is acknowledged with `answer`.
+fn call(fields: &str, answer: &str) -> [String; 2] {
+    [format!(r#"{{"call":1,{fields}}}"#), format!(r#"{{"return":1,"outcome":"ok"{answer}}}"#)]
+}
+
+fn transaction(steps: &str) -> [String; 2] {
+    call(&format!(r#""op":"txn","value":{steps}"#), &format!(r#","value":{steps}"#))
+}
+
+fn marks(calls: &[[String; 2]]) -> Vec<&str> {
+    calls.iter().flatten().map(String::as_str).collect()
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_cycle_of_transactions_is_explained_with_the_programs_that_ran_them() {
+    let append = [transaction(r#"[["append","x",1]]"#)];
+    let reading = |list: &str| run(&marks(&append), &marks(&[transaction(&format!(r#"[["r","x",{list}]]"#))]), "");
+    reading("[1]").expect(0, &["history: holds (1 checks)"]);
+    let story =
+        ["expected  strict-serializable", "got       G-single-realtime", "T2: b #2 read x -> []", "But T2 comes"];
+    reading("[]").expect(1, &story);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_drain_shows_what_a_queue_or_a_log_has_lost() {
+    let enqueues = [1, 2].map(|value| call(&format!(r#""op":"enqueue","value":{value}"#), ""));
+    let drain = |value: &str| [call(r#""op":"drain""#, &format!(r#","value":{value}"#))];
+    let draining = |value, more| run(&marks(&enqueues), &marks(&drain(value)), more);
+    draining("[2,1,2]", "").expect(0, &[]);
+    draining("[2]", "").expect(1, &["lost-message", "write: a #1 enqueue 1", "read: b #3 drain -> [2]"]);
+    let pause = fault("kind = 'pause'\non = 'a'");
+    draining("[1,2]", &pause).expect(2, &["no drain has succeeded after pause/1 began"]);
+    let send = [call(r#""op":"send","value":7"#, r#","offset":0"#)];
+    run(&marks(&send), &marks(&drain("[[0,7],[1,7]]")), "").expect(0, &[]);
+    run(&marks(&send), &marks(&drain("[]")), "")
+        .expect(1, &["7 was acknowledged, but a later drain of the log lacks it"]);
+}

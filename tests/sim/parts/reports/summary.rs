@@ -39,6 +39,7 @@ fn a_run_in_which_no_fault_takes_effect_is_undecided() {
         guest_calls: Default::default(),
         fails_on_ext4: None,
         host_files: Vec::new(),
+        spins: Vec::new(),
     };
     let verdict = |faults| {
         let summary = Summary::new("test", &plan, &run(faults), Duration::ZERO);

@@ -1,5 +1,6 @@
 //! Runs a simulation in a thread of its own. The calling thread watches it, and gives up if simulated time stands
 //! still, or if the simulation needs too much memory. Several simulations may run in one process at the same time.
+mod branch;
 mod guests;
 mod standstill;
 
@@ -27,6 +28,7 @@ use detcd_history::{NodeNumber, Text};
 use detcd_world::executor::Executor;
 use parking_lot::Mutex;
 
+pub use self::branch::{Finish, branch};
 use self::{guests::Watched, standstill::Standstill};
 use super::{memory, memory::MEMORY_BYTES_MAX};
 
@@ -130,6 +132,12 @@ struct Shown {
     ignores_panics: AtomicBool,
     /// Whether the watchdog has stopped waiting for the simulation.
     is_abandoned: AtomicBool,
+    /// Gets whether the simulation has ended without a panic.
+    done: Mutex<Option<mpsc::Sender<bool>>>,
+    /// The watchdog holds this while it checks, and the simulation while it branches. It is no lock of `parking_lot`,
+    /// which would hand it to the waiting thread, although that does not exist in a branch.
+    turn: std::sync::Mutex<()>,
+    is_branch: AtomicBool,
 }
 
 thread_local! {
@@ -209,6 +217,7 @@ pub fn simulate<F: Future<Output = ()>>(
     save_panics();
     let shown = Arc::<Shown>::default();
     let (done, ended) = mpsc::channel();
+    *shown.done.lock() = Some(done);
     let thread = {
         let shown = shown.clone();
         let run = move || {
@@ -221,18 +230,30 @@ pub fn simulate<F: Future<Output = ()>>(
                 }
             }));
             SIMULATIONS.fetch_sub(1, Relaxed);
-            let _ = done.send(result.is_ok()); // The receiver is gone if the run was aborted.
+            // The receiver is gone if the run was aborted.
+            let _ = shown.done.lock().take().map(|done| done.send(result.is_ok()));
+            // In a branch this is the first thread of the process, without which `/proc/self` has no descriptors.
+            while shown.is_branch.load(SeqCst) {
+                thread::park();
+            }
         };
         SIMULATIONS.fetch_add(1, Relaxed);
         thread::Builder::new().name("simulation".into()).stack_size(16 << 20).spawn(run)
     };
     let thread = thread.expect("the system can start a thread");
-    let abort = watch(&ended, &shown, progress);
+    let ended = supervise(&ended, &shown, progress);
+    if !shown.is_abandoned.load(SeqCst) {
+        let _ = thread.join(); // The thread's result has already been received.
+    }
+    ended
+}
+
+/// Waits for the end of the simulation, and abandons it if it does not come to one.
+fn supervise(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration)) -> Ended {
+    let abort = watch(ended, shown, progress);
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
         shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, so it parks itself at its next step.
         shown.guests.lock().values().for_each(|guest| guest.control.abandon());
-    } else {
-        let _ = thread.join(); // The thread's result has already been received.
     }
     Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort }
 }
@@ -351,6 +372,7 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
                 return panic.map(|(kind, text)| Abort { kind, text });
             }
         }
+        let _turn = shown.turn.lock();
         if let Some((kind, text)) = shown.panic.lock().take_if(|_| PANICS_ABORT) {
             return Some(Abort { kind, text });
         }

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use detcd_guest::{User, cpu_features};
+pub use detcd_guest::{User, cpu_features, hash_file, hash_with_mode};
 use detcd_kubernetes::KUBECONFIG;
 
 pub use self::{
@@ -59,6 +59,8 @@ pub struct ProgramList {
     /// The longest time that the programs may take to become ready.
     pub setup_ms: u64,
     pub spins: Vec<MachineSpin>,
+    /// Whether the run ends as soon as it has recovered from its faults.
+    pub ends_early: bool,
     /// The folder against which relative paths are resolved, if the scenario sets one.
     folder: Option<PathBuf>,
     /// The folder of the scenario's file. `None` if it has no file.
@@ -79,6 +81,11 @@ impl ProgramList {
         let doc = "The run is undecided if the programs that have `ready`, or are named in `after`, are not all ready \
                    within this time.";
         list.setup_ms = fields.number("setup_ms", doc, 1..=super::DAY_MS, 120_000);
+        let doc = "If true, the recovery phase begins as soon as all faults are over, all checks hold and the programs \
+                   have no work left. This needs `[compare]` or a printed history. With `[compare]`, that phase also ends early once the programs work as they do \
+                   without faults. The default is true in a scenario with `[search]`.";
+        list.ends_early =
+            fields.flag("ends_early", doc, false) || (fields.is_set("search") && !fields.is_set("ends_early"));
         list.spins = MachineSpin::read_all(fields);
         if list.machines().len() as u64 > PROGRAMS_MAX {
             fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));

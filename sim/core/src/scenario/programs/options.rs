@@ -241,7 +241,7 @@ impl ProgramOptions {
 
     fn read_threads(&mut self, fields: &mut Fields) {
         let doc = "The run fails with `hang` if a thread stays in one loop for this much CPU time without a system \
-                   call, or if it has been spinning for half of this time when the run ends. Raise the limit for a \
+                   call, or if it has been spinning for this much simulated time when the run ends. Raise the limit for a \
                    program that computes for long, or that waits for work by spinning.";
         self.spin_ms_max = fields.number("spin_ms_max", doc, SPIN_MS..=DAY_MS as u64, SPIN_MS);
         let doc = "If true, the seed also switches the program's threads between their system calls, at breakpoints \

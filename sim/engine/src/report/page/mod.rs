@@ -70,6 +70,8 @@ struct Violation {
     /// The call and return events of the calls that the violation is about. If there are several calls, they contradict
     /// each other.
     calls: Vec<usize>,
+    /// An `svg` element if these calls form a cycle, and otherwise empty.
+    drawing: String,
 }
 
 #[derive(Serialize)]
@@ -203,7 +205,8 @@ fn violations(run: &Run, events: &[&Stamped], names: &Names) -> Vec<Violation> {
                 let story = story.iter().map(|event| place_of(events, event.sequence)).collect();
                 let calls = story::contradiction(&run.history, violation);
                 let calls = calls.into_iter().map(|sequence| place_of(events, sequence)).collect();
-                Violation { checker, event, subject, expected, got, story, calls, ..Violation::default() }
+                let drawing = violation.drawing.as_deref().unwrap_or_default().to_owned();
+                Violation { checker, event, subject, expected, got, story, calls, drawing, ..Violation::default() }
             }
         }
     };

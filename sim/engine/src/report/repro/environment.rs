@@ -1,18 +1,14 @@
 //! Records what a run with programs has depended on, and tells what has changed since.
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env,
-    fs::{self, File},
-    io::{self, BufRead, BufReader},
-    os::unix::{ffi::OsStrExt, fs::PermissionsExt},
+    env, fs,
     path::{Path, PathBuf},
 };
 
 use detcd_sim_core::scenario::{
     Environment,
-    programs::{ProgramList, cpu_features},
+    programs::{ProgramList, cpu_features, hash_with_mode},
 };
-use xxhash_rust::xxh3::Xxh3;
 
 /// Describes this computer, the images of these programs, and those of `files` that are regular files.
 pub fn describe(programs: &ProgramList, files: &[PathBuf]) -> Environment {
@@ -85,30 +81,4 @@ pub fn changes(recorded: &Environment, programs: &ProgramList) -> Vec<String> {
 /// It is empty if the file cannot be read. Of the permissions, it covers only the bit that git keeps.
 fn short_hash(path: &Path) -> String {
     hash_with_mode(path, 0o100).map_or(String::new(), |hash| format!("{:012x}", hash >> 80))
-}
-
-/// Hashes the permissions, and the bytes of a file, the target of a symbolic link, or the names in a directory.
-pub fn hash_file(path: &Path) -> io::Result<u128> {
-    hash_with_mode(path, u32::MAX)
-}
-
-fn hash_with_mode(path: &Path, mask: u32) -> io::Result<u128> {
-    let metadata = fs::symlink_metadata(path)?;
-    let mut hasher = Xxh3::new();
-    hasher.update(&(metadata.permissions().mode() & mask).to_le_bytes());
-    if metadata.is_symlink() {
-        hasher.update(fs::read_link(path)?.as_os_str().as_bytes());
-    } else if metadata.is_dir() {
-        let mut names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-        names.sort();
-        hasher.update(names.join("/".as_ref()).as_bytes());
-    } else if metadata.is_file() {
-        let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
-        while let bytes @ [_, ..] = file.fill_buf()? {
-            hasher.update(bytes);
-            let len = bytes.len();
-            file.consume(len);
-        }
-    }
-    Ok(hasher.digest128())
 }

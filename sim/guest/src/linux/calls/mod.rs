@@ -35,6 +35,9 @@ impl Request {
     }
 
     pub fn answer(&mut self, kernel: &mut Kernel) -> Answer {
+        if self.call != Some(Sysno::sched_yield) {
+            kernel.yields = (0, 0);
+        }
         kernel.exchange.digest = 0;
         kernel.exchange.shown.clear();
         kernel.signal_watch.pending.set(kernel.pending_signals());

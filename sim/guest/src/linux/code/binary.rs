@@ -75,7 +75,7 @@ fn emulated_instructions(elf: &Elf<'_>, functions: &[Range<u64>]) -> Vec<(u64, V
     let Some((first, last)) = functions.first().zip(functions.last()) else { return Vec::new() };
     let mut suspects = Vec::new();
     for (start, bytes) in elf.segments_within(first.start..last.end) {
-        let cpuid = memmem::find_iter(bytes, &cpu::CPUID_OPCODE);
+        let cpuid = memmem::find_iter(bytes, &cpu::CPUID_OPCODE).chain(memmem::find_iter(bytes, &cpu::XGETBV_OPCODE));
         let is_random = |at: &usize| bytes.get(at + 2).is_some_and(|operand| *operand >= cpu::RANDOM_OPERAND_MIN);
         for at in cpuid.chain(memmem::find_iter(bytes, &cpu::RANDOM_OPCODE).filter(is_random)) {
             let address = start + at as u64;

@@ -1,4 +1,4 @@
-//! Answers the instructions whose results would depend on the host's CPU: `cpuid`, `rdrand`, `rdseed` and `rdtsc`.
+//! Answers the instructions whose results would depend on the host's CPU: `cpuid`, `xgetbv`, `rdrand`, `rdseed` and `rdtsc`.
 //!
 //! Libraries choose their code by `cpuid`, so a guest always sees the same CPU. It is an Intel of the level x86-64-v3
 //! with AES, and has no random number generator. A host that lacks one of its features hides that feature too.
@@ -10,6 +10,7 @@ use super::stepper::general_register;
 use crate::linux::tracee::{Registers, VECTOR_BYTES};
 
 pub(super) const CPUID_OPCODE: [u8; 2] = [0x0f, 0xa2];
+pub(super) const XGETBV_OPCODE: [u8; 3] = [0x0f, 0x01, 0xd0];
 /// The opcode of `rdrand` and `rdseed`. Other instructions share it, but have a lower byte after it.
 pub(super) const RANDOM_OPCODE: [u8; 2] = [0x0f, 0xc7];
 pub(super) const RANDOM_OPERAND_MIN: u8 = 0xf0;
@@ -95,7 +96,7 @@ pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
 
 /// Whether the instruction has to be replaced by a breakpoint. `rdtsc` need not, because every CPU can trap it.
 pub(super) fn needs_patch(instruction: &Instruction) -> bool {
-    matches!(instruction.mnemonic(), Mnemonic::Cpuid | Mnemonic::Rdrand | Mnemonic::Rdseed)
+    matches!(instruction.mnemonic(), Mnemonic::Cpuid | Mnemonic::Xgetbv | Mnemonic::Rdrand | Mnemonic::Rdseed)
 }
 
 /// Executes an instruction that has trapped. The time-stamp counter counts nanoseconds. Returns false if this module
@@ -110,6 +111,11 @@ pub fn emulate(
         Mnemonic::Cpuid => {
             [registers.rax, registers.rbx, registers.rcx, registers.rdx] =
                 cpuid(registers.rax as u32, registers.rcx as u32).map(u64::from);
+        }
+        Mnemonic::Xgetbv => {
+            // The bits stand for the registers of x87, SSE and AVX.
+            registers.rax = if SHOWN.iter().any(|feature| feature.name == "avx") { 0b111 } else { 0b11 };
+            registers.rdx = 0;
         }
         mnemonic @ (Mnemonic::Rdtsc | Mnemonic::Rdtscp) => {
             registers.rax = now_ns & 0xffff_ffff;

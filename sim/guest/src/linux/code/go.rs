@@ -69,6 +69,8 @@ fn start_of_code(elf: &Elf<'_>, functions: &[Function<'_>]) -> Option<u64> {
     const SAMPLE: usize = 64;
     let sample = functions.get(1..=SAMPLE)?;
     let first = elf.section(".text")?.0.checked_next_multiple_of(ALIGNMENT as u64)?;
+    // No sum of an address and an offset of 32 bits may overflow.
+    first.checked_add(FOREIGN_BYTES_MAX + (2 << 32))?;
     let fits = |text: &u64| {
         let follows_gap = |function: &&Function<'_>| {
             let start = text + function.range.start;
@@ -76,7 +78,7 @@ fn start_of_code(elf: &Elf<'_>, functions: &[Function<'_>]) -> Option<u64> {
         };
         sample.iter().filter(follows_gap).count() >= SAMPLE * 3 / 4
     };
-    (first.max(1)..first.checked_add(FOREIGN_BYTES_MAX)?).step_by(ALIGNMENT).find(fits)
+    (first.max(1)..first + FOREIGN_BYTES_MAX).step_by(ALIGNMENT).find(fits)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub enum Kind {
     Unknown,
 }
 
-/// The memory that a waiting loop reads, with its contents.
+/// The memory that a waiting loop reads or writes, with its contents.
 pub struct Watch(Vec<(Range<u64>, Vec<u8>)>);
 
 /// Executes up to `max` instructions. Stops after one round if that proves that the loop waits.
@@ -125,10 +125,11 @@ impl Trace {
         (self.path.len() / rounds.max(1)).max(1) as u64
     }
 
-    /// Returns the memory whose change may end the loop.
+    /// Returns the memory whose change may end the loop, or that the loop would then write again.
     pub fn watch(&self, tracee: &Tracee) -> Watch {
-        let read: BTreeSet<_> = self.path.iter().flat_map(|effects| effects.reads.iter().cloned().flatten()).collect();
-        Watch(ranges(read.into_iter()).into_iter().map(|range| (range.clone(), tracee.read_range(&range))).collect())
+        let used = self.path.iter().flat_map(|effects| effects.reads.iter().chain(&effects.writes));
+        let used: BTreeSet<_> = used.cloned().flatten().collect();
+        Watch(ranges(used.into_iter()).into_iter().map(|range| (range.clone(), tracee.read_range(&range))).collect())
     }
 }
 

@@ -121,7 +121,7 @@ impl Code {
     /// Takes note of a new private, executable mapping, and patches it.
     pub fn add_module(&mut self, tracee: &Tracee, thread: Tid, module: Module) -> Answer<()> {
         let range = module.range.clone();
-        self.modules.retain(|old| old.range.end <= range.start || range.end <= old.range.start);
+        self.forget_modules(|old| old.range.start < range.end && range.start < old.range.end);
         self.patches.retain(|address, _| !range.contains(address));
         for (offset, original) in &module.binary.emulated {
             if let Some(address) = module.address_of(*offset) {
@@ -157,6 +157,9 @@ impl Code {
         let is_generated = self.module_at(address).is_none();
         let owners = Vec::from_iter(is_generated.then_some(thread));
         tracee.patch(thread, address, &written);
+        if !holds(tracee, address, &written) {
+            return Ok(false);
+        }
         self.patches.insert(address, Patch { original, written, kind: Kind::YieldPoint { stub, owners } });
         self.stub_pages.push(page);
         if is_generated && !self.owned.contains(&address) {
@@ -247,12 +250,16 @@ impl Code {
     /// Forgets the libraries that the process has unmapped, whose addresses may hold data by now.
     fn forget_unmapped(&mut self, tracee: &Tracee) {
         let mappings = tracee.mappings();
-        let is_gone = |module: &mut Module| {
-            let start = module.range.start;
-            !mappings.iter().any(|it| it.range.contains(&start) && it.is_executable() && it.inode != 0)
-        };
-        for module in self.modules.extract_if(.., is_gone) {
-            self.patches.retain(|address, _| !module.range.contains(address));
+        self.forget_modules(|module| {
+            !mappings.iter().any(|it| it.range.contains(&module.range.start) && it.is_executable() && it.inode != 0)
+        });
+    }
+
+    /// The patches of these modules stay known, because a program may have copied its code to the same address. But
+    /// they are removed only if a thread reaches them.
+    fn forget_modules(&mut self, is_gone: impl Fn(&Module) -> bool) {
+        for module in self.modules.extract_if(.., |module| is_gone(module)) {
+            self.switch_points.iter_mut().for_each(|points| points.retain(|point| !module.range.contains(point)));
         }
     }
 

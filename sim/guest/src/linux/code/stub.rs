@@ -7,9 +7,9 @@
 //! instructions, so that a tight loop stays within the stub and reaches the breakpoint only once.
 use std::collections::BTreeMap;
 
-use iced_x86::{BlockEncoder, BlockEncoderOptions, Code, FlowControl, Instruction, InstructionBlock, Mnemonic};
+use iced_x86::{BlockEncoder, BlockEncoderOptions, Code, FlowControl, Instruction, InstructionBlock};
 
-use super::{INT3, stepper::decode};
+use super::{INT3, cpu, stepper::decode};
 use crate::linux::{
     abi::{Answer, Errno, pack},
     tracee::{PAGE, ROUNDS, SAVED, Tid, Tracee},
@@ -39,7 +39,7 @@ pub fn can_copy(instruction: &Instruction) -> bool {
         FlowControl::Call => instruction.is_call_near(),
         _ => false,
     };
-    goes_on && !instruction.is_string_instruction() && !matches!(instruction.mnemonic(), Mnemonic::Cpuid)
+    goes_on && !instruction.is_string_instruction() && !cpu::needs_patch(instruction)
 }
 
 pub fn is_jumpable(instruction: &Instruction) -> bool {
@@ -59,7 +59,7 @@ fn copies(tracee: &Tracee, address: u64) -> impl Iterator<Item = Instruction> {
     std::iter::successors(Some(decode(tracee, address)), next).take_while(can_copy).take(COPIES_MAX)
 }
 
-/// Maps a page for a stub within reach of this address.
+/// Maps a page for a stub as near to this address as possible.
 pub fn map_page_near(tracee: &Tracee, thread: Tid, address: u64) -> Answer<Option<u64>> {
     let mut pages = Vec::new();
     let mut gap_start = 0;
@@ -70,7 +70,6 @@ pub fn map_page_near(tracee: &Tracee, thread: Tid, address: u64) -> Answer<Optio
         }
         gap_start = mapping.range.end;
     }
-    pages.retain(|page| page.abs_diff(address) < DISTANCE_MAX);
     pages.sort_by_key(|page| page.abs_diff(address));
     let protection = (libc::PROT_READ | libc::PROT_EXEC) as u64;
     let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED_NOREPLACE) as u64;
@@ -87,12 +86,12 @@ impl Stub {
     /// Writes a stub into `page`. Returns it with the bytes that it has copies of, and the bytes that lead to it.
     pub fn install(tracee: &Tracee, thread: Tid, address: u64, page: u64) -> Option<(Stub, Vec<u8>, Vec<u8>)> {
         let mut copies: Vec<_> = copies(tracee, address).collect();
-        let is_jump = is_jumpable(copies.first()?);
+        let is_jump = is_jumpable(copies.first()?) && page.abs_diff(address) < DISTANCE_MAX;
         copies.truncate(if is_jump { 1 } else { COPIES_MAX });
         let original = tracee.read_range(&(address..copies.last()?.next_ip()));
         let (stub, code) = Stub::build(&copies, page)?;
         tracee.patch(thread, page, &code);
-        let distance = i32::try_from(stub.entry.wrapping_sub(address + JUMP_BYTES as u64) as i64).ok()?;
+        let distance = stub.entry.wrapping_sub(address + JUMP_BYTES as u64) as i32;
         Some((stub, original, if is_jump { pack!(0xe9_u8, distance) } else { vec![INT3] }))
     }
 

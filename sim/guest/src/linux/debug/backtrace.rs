@@ -131,6 +131,6 @@ impl fmt::Display for Backtrace {
                 }
             }
         }
-        Ok(())
+        if self.0.len() == FRAMES_MAX { f.write_str("\n  and perhaps further frames") } else { Ok(()) }
     }
 }

@@ -29,7 +29,7 @@ const SEGMENT_BYTES: u64 = 56;
 const FLOAT_BYTES: usize = 512;
 const CHUNK_BYTES: u64 = 1 << 20;
 
-pub struct Snapshot<'a> {
+pub struct CoreDump<'a> {
     pub tracee: &'a Tracee,
     pub modules: &'a [Module],
     pub pid: Pid,
@@ -46,7 +46,7 @@ pub struct ThreadState {
     pub registers: Registers,
 }
 
-impl Snapshot<'_> {
+impl CoreDump<'_> {
     /// Writes `core.PID` into the folder. Returns the commands that open it, one in each line.
     pub fn save(&self, folder: &Path) -> io::Result<String> {
         let core = folder.join(format!("core.{}", self.pid));

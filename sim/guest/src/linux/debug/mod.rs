@@ -5,5 +5,5 @@ mod core_file;
 
 pub use self::{
     backtrace::{Backtrace, backtrace},
-    core_file::{Snapshot, ThreadState},
+    core_file::{CoreDump, ThreadState},
 };

@@ -40,7 +40,7 @@ pub use self::{
     inode::{Credentials, Device, EXECUTE, Ids, Inode, Kind, READ, Status, Time, WRITE},
     mounts::Mount,
     resolve::{Follow, Generated, Generator, Resolver},
-    shadow::SyncScope,
+    shadow::{SyncScope, data_within},
 };
 use self::{durability::Commits, names::NameChange};
 use super::clock::TimeFormat;

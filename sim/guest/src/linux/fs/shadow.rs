@@ -129,7 +129,7 @@ impl Shadow {
     pub fn punch_hole(&mut self, range: Range<u64>) -> io::Result<()> {
         self.capture(range.clone())?;
         let hole = range.start..range.end.min(self.len());
-        for window in self.data_within(hole).into_iter().flat_map(windows) {
+        for window in data_within(&self.real, hole).into_iter().flat_map(windows) {
             self.model.write(window.start, vec![0; (window.end - window.start) as usize]);
         }
         let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
@@ -195,7 +195,7 @@ impl Shadow {
         }
         // Only the sectors with data before or after the loss can differ.
         let mut suspects = Extents::default();
-        self.data_within(0..len_before).iter().for_each(|range| suspects.insert(units(range, SECTOR)));
+        data_within(&self.real, 0..len_before).iter().for_each(|range| suspects.insert(units(range, SECTOR)));
         match committed {
             Some(committed) => self.model.lose_power_committed(committed, rng),
             None => self.model.lose_power(rng),
@@ -250,7 +250,7 @@ impl Shadow {
             return Ok(());
         }
         let sectors = units(&range, SECTOR);
-        for data in self.data_within(sectors.start * SECTOR..(sectors.end * SECTOR).min(self.len())) {
+        for data in data_within(&self.real, sectors.start * SECTOR..(sectors.end * SECTOR).min(self.len())) {
             for sector in self.differing(data)? {
                 self.model.write(sector.start, self.read_real(&sector)?);
             }
@@ -271,19 +271,6 @@ impl Shadow {
         Ok(all)
     }
 
-    /// Returns the parts of a range that are no holes in the real file. See `SEEK_DATA` in `lseek(2)`.
-    fn data_within(&self, range: Range<u64>) -> Vec<Range<u64>> {
-        // SAFETY: the call touches no memory.
-        let seek = |from: u64, to| u64::try_from(unsafe { libc::lseek(self.real.as_raw_fd(), from as i64, to) }).ok();
-        let mut parts = Vec::new();
-        let mut from = range.start;
-        while let Some(start) = seek(from, libc::SEEK_DATA).filter(|start| *start < range.end) {
-            from = seek(start, libc::SEEK_HOLE).map_or(range.end, |end| end.min(range.end));
-            parts.push(start..from);
-        }
-        parts
-    }
-
     fn read_real(&self, range: &Range<u64>) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.real.read_exact_at(&mut bytes, range.start).and(Ok(bytes))
@@ -296,6 +283,19 @@ impl Shadow {
         bytes.resize(len, 0);
         bytes
     }
+}
+
+/// Returns the parts of a range that are no holes in a real file. See `SEEK_DATA` in `lseek(2)`.
+pub fn data_within(file: &fs::File, range: Range<u64>) -> Vec<Range<u64>> {
+    // SAFETY: the call touches no memory.
+    let seek = |from: u64, to| u64::try_from(unsafe { libc::lseek(file.as_raw_fd(), from as i64, to) }).ok();
+    let mut parts = Vec::new();
+    let mut from = range.start;
+    while let Some(start) = seek(from, libc::SEEK_DATA).filter(|start| *start < range.end) {
+        from = seek(start, libc::SEEK_HOLE).map_or(range.end, |end| end.min(range.end));
+        parts.push(start..from);
+    }
+    parts
 }
 
 fn windows(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {

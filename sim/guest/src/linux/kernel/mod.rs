@@ -46,7 +46,7 @@ pub use self::{
 };
 use super::{
     abi::{Answer, Errno, Fd, Flags, Halt, Pid, Refused},
-    clock::Clock,
+    clock::{Clock, ClockKind},
     code::Code,
     files::{Inotify, Lines, Locks, Pipe, Timer},
     fs::{Credentials, Device, Disk, Follow, Inode, Kind, memory_file},
@@ -94,6 +94,8 @@ pub struct Kernel {
     pub pid: Pid,
     pub tid: Pid,
     pub exchange: Exchange,
+    /// If the latest calls were all `sched_yield` of one thread, that thread and their number.
+    pub yields: (Pid, u64),
 
     futexes: Futexes,
     pub signal_watch: Rc<SignalWatch>,
@@ -113,6 +115,8 @@ pub struct Kernel {
     pub outputs: [Rc<Lines>; Output::ALL.len()],
     /// Set while a process that crashes is saved for a debugger.
     pub core_folder: Option<PathBuf>,
+    /// The time of the crash that [`Control::crash`] describes.
+    crash_ns: Option<u64>,
 }
 
 pub struct Segment {
@@ -153,6 +157,7 @@ impl Kernel {
             pid: first,
             tid: first,
             exchange: Exchange::default(),
+            yields: (0, 0),
             futexes: Futexes::default(),
             signal_watch: Rc::default(),
             timer_files: Vec::new(),
@@ -164,6 +169,7 @@ impl Kernel {
             mapped_files: BTreeMap::new(),
             segments: BTreeMap::new(),
             core_folder: None,
+            crash_ns: None,
         };
         kernel.clock.follow(&*kernel.machine);
         match kernel.start_first_process(command) {
@@ -236,6 +242,12 @@ impl Kernel {
     /// Whether anything on the machine could end a loop of the current thread.
     pub fn can_interrupt(&self) -> bool {
         self.processes.len() > 1 || self.process().threads.len() > 1 || !self.process().timers.is_empty()
+    }
+
+    /// Whether a timer or a sleep of the current process ends when the process has used some CPU time.
+    pub fn waits_for_cpu_time(&self) -> bool {
+        let sleeps = self.process().threads.values().filter_map(|thread| thread.wait()?.deadline);
+        sleeps.chain(self.timer_deadlines()).any(|deadline| deadline.clock == ClockKind::Cpu)
     }
 
     /// Identifies the current thread or, in a Go program, the current goroutine. Go keeps the address of the goroutine

@@ -6,7 +6,8 @@ use crate::{
     Exit, Report,
     linux::{
         abi::Pid,
-        debug::{Backtrace, Snapshot, ThreadState, backtrace},
+        clock::SECOND_NS,
+        debug::{Backtrace, CoreDump, ThreadState, backtrace},
     },
 };
 
@@ -37,12 +38,20 @@ impl Kernel {
     }
 
     /// Called before the current process ends by a signal.
-    pub(super) fn note_crash(&self, signal: i32) {
+    pub(super) fn note_crash(&mut self, signal: i32) {
         if CRASHES.contains(&signal) {
+            self.crash_ns = Some(self.clock.now_ns);
             let process = self.process();
             let tid = process.fatal_thread.filter(|tid| process.threads.contains_key(tid)).unwrap_or(self.tid);
-            self.control.set_crash(self.describe_thread(self.pid, tid, &format!("got {}", Exit::Signal(signal))));
+            self.control.set_crash(Some(self.describe_thread(self.pid, tid, &format!("got {}", Exit::Signal(signal)))));
             self.core_folder.iter().for_each(|folder| save_core(process, tid, signal, folder));
+        }
+    }
+
+    /// Forgets a crash that the program has survived, because it would not explain a later failure.
+    pub fn forget_old_crash(&mut self) {
+        if self.crash_ns.take_if(|crash_ns| *crash_ns + SECOND_NS < self.clock.now_ns).is_some() {
+            self.control.set_crash(None);
         }
     }
 
@@ -62,8 +71,8 @@ fn save_core(process: &Process, selected: Pid, signal: i32, folder: &Path) {
     let mut threads = Vec::from_iter(threads);
     threads.sort_by_key(|thread| thread.tid != selected);
     let code = process.image.code.borrow();
-    let snapshot = Snapshot { tracee, modules: code.modules(), pid, name: process.name(), threads, signal };
-    let commands = snapshot.save(folder).unwrap_or_else(|error| format!("It could not be saved: {error}\n"));
+    let dump = CoreDump { tracee, modules: code.modules(), pid, name: process.name(), threads, signal };
+    let commands = dump.save(folder).unwrap_or_else(|error| format!("It could not be saved: {error}\n"));
     let command_line = String::from_utf8_lossy(&tracee.proc_file("cmdline")).replace(['\0', '\n'], " ");
     // If not even this can be written, the caller finds no file, and says so.
     let _ = fs::write(

@@ -64,7 +64,7 @@ pub struct Identity {
 
 /// The program that a process runs. `execve` replaces it by a new real process.
 pub struct Image {
-    pub tracee: Tracee,
+    pub tracee: Rc<Tracee>,
     /// Processes that share their memory also share this.
     pub code: Rc<RefCell<Code>>,
     /// The number of turns for which the host still traps `cpuid`. It is `None` until the process starts a thread.

@@ -25,6 +25,8 @@ pub struct Thread {
     pub held_until_ns: u64,
     /// Set while the thread waits in a loop, which only a change of this memory or a signal can end.
     pub watch: Option<Watch>,
+    /// The time at which such a thread runs again in any case, because other threads can see its rounds.
+    pub watch_until_ns: u64,
     pub split_update: Option<SplitUpdate>,
     pub name: Vec<u8>,
     /// When the thread exits, a zero is written to this address and its futex is woken (see `set_tid_address(2)`).
@@ -110,6 +112,7 @@ impl Thread {
             call: None,
             held_until_ns: 0,
             watch: None,
+            watch_until_ns: 0,
             split_update: None,
             name,
             clear_tid: Address::NULL,

@@ -44,7 +44,7 @@ fn check_process(kernel: &Kernel, process: &Process) {
     for signal in [libc::SIGKILL, libc::SIGSTOP] {
         assert_eq!(process.action(signal).handler, libc::SIG_DFL as u64, "the signal {signal} cannot be caught");
     }
-    let reals: BTreeSet<_> = process.threads.values().map(|thread| thread.real.0).collect();
+    let reals: BTreeSet<_> = process.threads.values().map(|thread| thread.real).collect();
     assert_eq!(reals.len(), process.threads.len(), "each thread of {pid} has a real thread of its own");
     process.threads.values().for_each(|thread| check_thread(kernel, thread));
 }

@@ -98,6 +98,7 @@ impl Scheduler {
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         let kernel = &mut self.kernel;
         let machine_ns = kernel.clock.follow(&*kernel.machine);
+        kernel.forget_old_crash();
         for (pid, signal) in kernel.control.take_signals(cx.waker()) {
             kernel.send_signal(
                 pid.unwrap_or(kernel.first),
@@ -129,6 +130,9 @@ impl Scheduler {
             processes.values().filter(|process| !process.is_stopped).flat_map(|process| process.threads.values());
         let deadlines = threads.filter_map(|thread| match thread.held_until_ns {
             ns if ns > clock.now_ns => Some(Deadline { clock: ClockKind::Monotonic, ns }),
+            _ if thread.watch.is_some() && thread.watch_until_ns < u64::MAX => {
+                Some(Deadline { clock: ClockKind::Monotonic, ns: thread.watch_until_ns })
+            }
             _ => thread.wait()?.deadline,
         });
         let deadlines = deadlines.chain(self.spinners.deadlines(&self.kernel, &self.options));
@@ -148,8 +152,9 @@ impl Scheduler {
                 || wait.deadline.is_some_and(|deadline| clock.left_ns(deadline, process.cpu_ns) == 0)
                 || (wait.on_signal != OnSignal::Finish && has_signal())
         });
-        let can_go_on = can_go_on
-            && thread.watch.as_ref().is_none_or(|watch| has_signal() || watch.has_changed(&process.image.tracee));
+        let is_due = || thread.watch_until_ns <= clock.now_ns || has_signal();
+        let can_go_on =
+            can_go_on && thread.watch.as_ref().is_none_or(|watch| is_due() || watch.has_changed(&process.image.tracee));
         process.fatal_signal.is_some() || (can_go_on && !process.is_stopped && thread.held_until_ns <= clock.now_ns)
     }
 

@@ -30,6 +30,8 @@ const LOOK_INSTRUCTIONS: usize = 2_000;
 const INSTRUCTIONS_PER_ROUND: u64 = 40;
 /// No CPU is much faster, so a computation takes at most the simulated time that it would really take.
 const INSTRUCTIONS_PER_NS: u64 = 4;
+/// A loop that counts is blocked for a quarter of the time for which it has spun, within these bounds.
+const PAUSE_NS: (u64, u64) = (100_000, 20_000_000);
 /// A thread that was not preempted for this long has left its loop.
 const GAP_NS: u64 = 200_000_000;
 
@@ -63,7 +65,7 @@ impl Spinner {
     }
 
     fn report_at_ns(&self, options: &Options) -> u64 {
-        self.since_ns + options.spin_max.as_nanos() as u64 / 2
+        self.since_ns + options.spin_max.as_nanos() as u64
     }
 }
 
@@ -81,7 +83,7 @@ impl Spinners {
         }
     }
 
-    /// Ends the wait of the current thread, because its memory has changed or a signal has come.
+    /// Ends the wait of the current thread, because its memory has changed, a signal has come, or it is to count on.
     pub fn wake(&mut self, kernel: &mut Kernel) {
         let Some(watch) = kernel.thread_mut().watch.take() else { return };
         let task = kernel.thread_or_goroutine();
@@ -118,7 +120,11 @@ impl Spinners {
                 code.without_yield_points(tracee, real, || loops::follow(&mut stepper, LOOK_INSTRUCTIONS))
             })?;
             spinner.instructions_per_round = trace.instructions_per_round(place);
-            if trace.kind != Kind::Unknown {
+            // A blocked thread uses no CPU time, so a timer that counts such time would never end its loop.
+            if trace.kind != Kind::Unknown && !kernel.waits_for_cpu_time() {
+                let pause_ns = ((kernel.clock.now_ns - spinner.since_ns) / 4).clamp(PAUSE_NS.0, PAUSE_NS.1);
+                let until_ns = if trace.kind == Kind::Counts { kernel.clock.now_ns + pause_ns } else { u64::MAX };
+                kernel.thread_mut().watch_until_ns = until_ns;
                 kernel.thread_mut().watch = Some(trace.watch(&kernel.process().image.tracee));
                 spinner.preemptions = FIRST_LOOK - 1;
                 spinner.busy_ns = 0;

@@ -20,6 +20,8 @@ use crate::{
 
 /// A yield point that is a breakpoint counts for this many rounds, because it takes as long.
 const ROUNDS_PER_BREAKPOINT: u64 = 1_000;
+/// No program asks the CPU for its features more often in a row. Some use `cpuid` as a barrier in a loop, though.
+const QUESTIONS_MAX: u64 = 500;
 
 /// How a turn has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +42,8 @@ struct Turn<'a> {
     spins: VecDeque<u64>,
     /// The number of emulated instructions that have taken simulated time.
     reads: u64,
+    /// The number of those that have asked for the features of the CPU.
+    questions: u64,
     signal: Option<SigInfo>,
 }
 
@@ -54,7 +58,7 @@ pub fn run(kernel: &mut Kernel, options: &Options, rounds: u64) -> Result<End, E
     kernel.vdso.set_rounds(rounds);
     kernel.count_turn_for_cpuid();
     switches::write_back(kernel);
-    let mut turn = Turn { kernel, options, long: LongTurn::new(began_ns), spins, reads: 0, signal: None };
+    let mut turn = Turn { kernel, options, long: LongTurn::new(began_ns), spins, reads: 0, questions: 0, signal: None };
     turn.kernel.with_code(|tracee, code, thread| code.enter(tracee, thread.real));
     let end = turn.run().map_err(|halt| match halt {
         Halt::Broken(error) => *error,
@@ -109,7 +113,11 @@ impl Turn<'_> {
         let own = match (info.signal, info.code) {
             (libc::SIGTRAP, libc::TRAP_HWBKPT) if let Some(address) = self.spins.pop_front() => {
                 self.kernel.thread().real.set_breakpoint(None);
-                self.kernel.with_code(|tracee, code, thread| code.add_yield_point(tracee, thread.real, address))?;
+                if !self.kernel.with_code(|tracee, code, thread| code.add_yield_point(tracee, thread.real, address))? {
+                    let what = "spins in code that the simulator cannot change, such as that of a shared mapping";
+                    let report = self.kernel.describe_thread(self.kernel.pid, self.kernel.tid, what);
+                    return Err(Error::Lost(report.to_string()).into());
+                }
                 self.await_next_spin()?;
                 return Ok(None);
             }
@@ -142,7 +150,10 @@ impl Turn<'_> {
         };
         if instruction.is_some_and(|instruction| self.emulate(&instruction)) {
             // A thread that spins on these instructions lets others run, as one does that spins on the clock.
-            return Ok((self.reads >= READS_MAX).then_some(End::Stopped));
+            if self.questions == QUESTIONS_MAX {
+                self.kernel.spend(QUESTIONS_MAX * STEP_NS);
+            }
+            return Ok((self.reads == READS_MAX || self.questions == QUESTIONS_MAX).then_some(End::Stopped));
         }
         self.follow_clock();
         self.kernel.spend(STEP_NS);
@@ -152,12 +163,13 @@ impl Turn<'_> {
 
     fn emulate(&mut self, instruction: &Instruction) -> bool {
         // `cpuid` takes no time, so that it makes no difference whether the host could trap it.
-        let takes_time = instruction.mnemonic() != Mnemonic::Cpuid;
+        let is_question = matches!(instruction.mnemonic(), Mnemonic::Cpuid | Mnemonic::Xgetbv);
+        self.questions += u64::from(is_question);
         self.follow_clock();
         let mut registers = self.kernel.thread().registers;
         let now_ns = self.kernel.clock.now_ns + STEP_NS;
         let is_emulated = cpu::emulate(instruction, &mut registers, now_ns, || self.kernel.draw_word());
-        if is_emulated && takes_time {
+        if is_emulated && !is_question {
             self.reads += 1;
             self.kernel.spend(STEP_NS);
             self.kernel.vdso.set_clock(&self.kernel.clock);

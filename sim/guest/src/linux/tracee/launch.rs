@@ -5,12 +5,13 @@ use std::{
     os::fd::AsRawFd,
     ptr,
     rc::Rc,
+    sync::LazyLock,
 };
 
 use super::{
-    Tracee,
+    Tracee, copy,
     loader::LOADER_FD,
-    ptrace::Registers,
+    ptrace::{Registers, Tid},
     tick_timer,
     vdso::{self, Vdso},
 };
@@ -60,13 +61,47 @@ pub fn check_host() -> Result<(), Error> {
 /// its core, because a switch to a process on the same core takes a fraction of the time that waking another core does.
 pub fn prepare_host() {
     set_limit(0, libc::RLIMIT_NOFILE as _, u64::MAX);
+    LazyLock::force(&ALLOWED_CORES);
+    pin(0);
+}
+
+/// The cores that the simulator was given.
+static ALLOWED_CORES: LazyLock<libc::cpu_set_t> = LazyLock::new(|| {
+    // SAFETY: a set of cores may be zero, and the pointer is valid.
+    unsafe {
+        let mut cores: libc::cpu_set_t = mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&cores), &raw mut cores);
+        cores
+    }
+});
+
+/// Pins a real thread to the core on which the caller runs. The id 0 stands for the caller.
+pub(super) fn pin(host_id: i32) {
     // SAFETY: a set of cores may be zero, and the pointer is valid. After an error the guest is only slower.
     unsafe {
         let mut cores: libc::cpu_set_t = mem::zeroed();
         if let Ok(core @ ..1024) = usize::try_from(libc::sched_getcpu()) {
             libc::CPU_SET(core, &mut cores);
-            libc::sched_setaffinity(0, size_of_val(&cores), &raw const cores);
+            libc::sched_setaffinity(host_id, size_of_val(&cores), &raw const cores);
         }
+    }
+}
+
+/// Calls `act` while the host may put this thread, and a process that it forks, on any core.
+pub fn unpin<R>(act: impl FnOnce() -> R) -> R {
+    // SAFETY: the sets are plain bits, and the pointers are valid.
+    unsafe {
+        let mut own: libc::cpu_set_t = mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&own), &raw mut own);
+        libc::sched_setaffinity(0, size_of_val(&own), &raw const *ALLOWED_CORES);
+        let pid = libc::getpid();
+        let result = act();
+        if libc::getpid() == pid {
+            libc::sched_setaffinity(0, size_of_val(&own), &raw const own);
+        } else {
+            pin(0);
+        }
+        result
     }
 }
 
@@ -83,12 +118,14 @@ fn set_limit(pid: i32, resource: c_int, value: u64) {
 
 impl Tracee {
     /// Starts a program, and returns it with the registers of its first instruction.
-    pub fn launch(program: &Program<'_>, vdso: Rc<Vdso>, control: Control) -> Answer<(Tracee, Registers)> {
+    pub fn launch(program: &Program<'_>, vdso: Rc<Vdso>, control: Control) -> Answer<(Rc<Tracee>, Registers)> {
         /// The code segment of 64-bit programs.
         const CODE_64: u64 = 0x33;
         let pid = execute(program, &vdso)?;
         control.add_process(pid, program.pid);
-        let mut tracee = Tracee { pid, control, vdso, auxiliary_vector: Vec::new() };
+        let first = Tid::new(pid);
+        let mut tracee =
+            Tracee { threads: vec![first].into(), memory: first, control, vdso, auxiliary_vector: Vec::new() };
         tracee.wait(pid)?;
         tracee.first_thread().set_options();
         let registers = tracee.first_thread().registers();
@@ -100,11 +137,11 @@ impl Tracee {
             other => other?,
         };
         tracee.auxiliary_vector = tracee.rewrite_auxiliary_vector(registers.rsp, program)?;
-        Ok((tracee, registers))
+        Ok((copy::register(tracee), registers))
     }
 
     pub fn limit_stack(&self, bytes: u64) {
-        set_limit(self.pid, libc::RLIMIT_STACK as _, bytes);
+        set_limit(self.pid(), libc::RLIMIT_STACK as _, bytes);
     }
 
     /// Returns the address of the program's first instruction, at which its dynamic loader will start it.

@@ -14,15 +14,28 @@ pub struct Mapping {
 
 impl Tracee {
     /// Returns the mappings, without the pages that the host's kernel has added for its own clock.
+    ///
+    /// Neighbors that are alike count as one, because the host joins them in a process but not always in its copy.
     pub fn mappings(&self) -> Vec<Mapping> {
         let text = self.proc_file("maps");
         let text = String::from_utf8_lossy(&text);
-        text.lines().filter_map(Mapping::parse).filter(|mapping| !mapping.name.starts_with("[v")).collect()
+        let all = text.lines().filter_map(Mapping::parse).filter(|mapping| !mapping.name.starts_with("[v"));
+        let mut mappings = Vec::from_iter(all);
+        mappings.dedup_by(|next, last| {
+            let is_alike = (last.inode, next.inode) == (0, 0)
+                && (&last.permissions, &last.name) == (&next.permissions, &next.name);
+            let joins = is_alike && last.range.end == next.range.start;
+            if joins {
+                last.range.end = next.range.end;
+            }
+            joins
+        });
+        mappings
     }
 }
 
 impl Mapping {
-    fn parse(line: &str) -> Option<Mapping> {
+    pub(super) fn parse(line: &str) -> Option<Mapping> {
         let hex = |text| u64::from_str_radix(text, 16).ok();
         let mut fields = line.splitn(6, ' ');
         let (start, end) = fields.next()?.split_once('-')?;

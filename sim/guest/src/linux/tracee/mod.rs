@@ -2,17 +2,19 @@
 //!
 //! The real process has only memory and registers. It has no descriptors and no signal handlers, and the simulator is
 //! its parent. It leads a process group of its own, so a wait for that group reports its threads and nothing else.
+mod copy;
 mod launch;
 mod loader;
 mod maps;
 mod ptrace;
 mod vdso;
 
-use std::{ffi::c_void, fs, io, ops::Range, os::fd::AsRawFd, process, rc::Rc, time::Duration};
+use std::{cell::RefCell, ffi::c_void, fs, io, ops::Range, os::fd::AsRawFd, process, rc::Rc, time::Duration};
 
 use self::ptrace::with_arguments;
 pub use self::{
-    launch::{Program, check_host, prepare_host},
+    copy::{ProcessCopy, all},
+    launch::{Program, check_host, prepare_host, unpin},
     loader::LoaderName,
     maps::Mapping,
     ptrace::{Registers, Tid, VECTOR_BYTES, arguments},
@@ -45,7 +47,10 @@ enum Sharing {
 
 /// A traced process, which is killed when this is dropped.
 pub struct Tracee {
-    pid: i32,
+    /// The first thread comes first. Its id is that of the process.
+    threads: RefCell<Vec<Tid>>,
+    /// The first thread of the process that has made this address space. A child of `vfork(2)` uses its parent's.
+    memory: Tid,
     control: Control,
     vdso: Rc<Vdso>,
     /// The auxiliary vector with which the program has started (see `getauxval(3)`).
@@ -54,7 +59,11 @@ pub struct Tracee {
 
 impl Tracee {
     pub fn first_thread(&self) -> Tid {
-        Tid(self.pid)
+        self.threads.borrow()[0]
+    }
+
+    fn pid(&self) -> i32 {
+        self.first_thread().host_id()
     }
 
     /// Lets a thread run from these registers until it stops again, and updates them.
@@ -75,7 +84,7 @@ impl Tracee {
     fn run_with(&self, thread: Tid, registers: &mut Registers, request: fn(Tid) -> bool) -> Result<Stop, Error> {
         thread.set_registers(registers);
         // If the process is killed, the host reports its first thread only after all the others.
-        let awaited = if thread == self.first_thread() { -self.pid } else { thread.0 };
+        let awaited = if thread == self.first_thread() { -self.pid() } else { thread.host_id() };
         let stop = self.resume(thread, awaited, request)?;
         *registers = thread.registers();
         Ok(stop)
@@ -108,8 +117,8 @@ impl Tracee {
             if thread > 0 && libc::WIFSTOPPED(status) {
                 return Ok(status);
             }
-            if thread == self.pid {
-                self.control.forget_process(self.pid);
+            if thread == self.pid() {
+                self.control.forget_process(self.pid());
             }
             if thread > 0 || io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
                 return Err(killed());
@@ -126,7 +135,7 @@ impl Tracee {
         thread.set_registers(&Registers { rip: stub, rax: number as u64, ..with_arguments(&thread.registers(), args) });
         let mut stop = Stop::Tick;
         while stop == Stop::Tick {
-            stop = self.resume(thread, thread.0, Tid::resume)?;
+            stop = self.resume(thread, thread.host_id(), Tid::resume)?;
         }
         if !matches!(stop, Stop::Trap { signal: libc::SIGTRAP, .. }) {
             return Err(Error::Lost("it has unmapped the simulator's code from its memory".into()).into());
@@ -168,25 +177,32 @@ impl Tracee {
     }
 
     pub fn start_thread(&self, parent: Tid) -> Answer<Tid> {
-        self.clone_thread(parent, Sharing::Process)
+        let thread = Tid::new(self.clone_thread(parent, Sharing::Process)?);
+        self.threads.borrow_mut().push(thread);
+        Ok(thread)
     }
 
     /// Starts a copy of this process, which the guest knows as `pid`.
-    pub fn fork(&self, parent: Tid, shares_memory: bool, pid: Pid) -> Answer<Tracee> {
-        let Tid(real) = self.clone_thread(parent, if shares_memory { Sharing::Memory } else { Sharing::Nothing })?;
-        // SAFETY: the call touches no memory.
-        unsafe { libc::setpgid(real, real) };
-        self.control.add_process(real, pid);
+    pub fn fork(&self, parent: Tid, shares_memory: bool, pid: Pid) -> Answer<Rc<Tracee>> {
+        let first =
+            Tid::new(self.clone_thread(parent, if shares_memory { Sharing::Memory } else { Sharing::Nothing })?);
         let child = Tracee {
-            pid: real,
+            threads: vec![first].into(),
+            memory: if shares_memory { self.memory } else { first },
             control: self.control.clone(),
             vdso: self.vdso.clone(),
             auxiliary_vector: self.auxiliary_vector.clone(),
         };
+        self.control.add_process(child.pid(), pid);
+        child.become_independent()?;
+        Ok(copy::register(child))
+    }
+
+    /// Gives a new process what it does not inherit: a process group of its own, and its timer.
+    fn become_independent(&self) -> Answer {
+        self.inject(self.first_thread(), libc::SYS_setpgid, [0; 6])?;
         self.vdso.set_scratch(bytemuck::bytes_of(&tick_timer()));
-        let started =
-            child.inject(Tid(real), libc::SYS_setitimer, [libc::ITIMER_PROF as u64, vdso::SCRATCH, 0, 0, 0, 0]);
-        started.and(Ok(child))
+        self.inject(self.first_thread(), libc::SYS_setitimer, [libc::ITIMER_PROF as u64, vdso::SCRATCH, 0, 0, 0, 0])
     }
 
     /// Makes `cpuid` trap in this thread and in those that it starts, or stops that. Many hosts cannot do this.
@@ -195,13 +211,14 @@ impl Tracee {
         self.inject(thread, libc::SYS_arch_prctl, [ARCH_SET_CPUID, u64::from(!traps), 0, 0, 0, 0]).is_ok()
     }
 
-    fn clone_thread(&self, parent: Tid, sharing: Sharing) -> Answer<Tid> {
+    /// Returns the host's id of the new thread, which is stopped.
+    fn clone_thread(&self, parent: Tid, sharing: Sharing) -> Answer<i32> {
         let child = match self.inject(parent, libc::SYS_clone, [sharing as u64, 0, 0, 0, 0, 0]) {
             Err(Errno(number)) => return Err(io::Error::from_raw_os_error(number).into()),
             child => child? as i32,
         };
         self.wait(child)?;
-        Ok(Tid(child))
+        Ok(child)
     }
 
     /// Ends a thread. The first thread is left stopped instead, because its id is needed to access the process's
@@ -209,6 +226,7 @@ impl Tracee {
     pub fn end_thread(&self, thread: Tid) {
         if thread != self.first_thread() {
             let _ = self.inject(thread, libc::SYS_exit, [0; 6]); // The call never returns, which counts as an error.
+            self.threads.borrow_mut().retain(|other| *other != thread);
         }
     }
 
@@ -217,7 +235,7 @@ impl Tracee {
         let own = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let theirs = libc::iovec { iov_base: address.0 as *mut c_void, iov_len: into.len() };
         // SAFETY: only `into` is written.
-        unsafe { libc::process_vm_readv(self.pid, &raw const own, 1, &raw const theirs, 1, 0) }.max(0) as usize
+        unsafe { libc::process_vm_readv(self.pid(), &raw const own, 1, &raw const theirs, 1, 0) }.max(0) as usize
     }
 
     /// Returns as many bytes of this range as can be read.
@@ -243,7 +261,7 @@ impl Tracee {
         let own = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let theirs = libc::iovec { iov_base: address.0 as *mut c_void, iov_len: bytes.len() };
         // SAFETY: no memory of this process is written.
-        let written = unsafe { libc::process_vm_writev(self.pid, &raw const own, 1, &raw const theirs, 1, 0) };
+        let written = unsafe { libc::process_vm_writev(self.pid(), &raw const own, 1, &raw const theirs, 1, 0) };
         written == bytes.len() as isize
     }
 
@@ -255,13 +273,13 @@ impl Tracee {
 
     /// Returns one of the process's files in the host's `/proc`.
     pub fn proc_file(&self, name: &str) -> Vec<u8> {
-        fs::read(format!("/proc/{}/{name}", self.pid)).unwrap_or_default()
+        fs::read(format!("/proc/{}/{name}", self.pid())).unwrap_or_default()
     }
 }
 
 impl Drop for Tracee {
     fn drop(&mut self) {
-        self.control.kill_process(self.pid);
+        self.control.kill_process(self.pid());
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A request fails only if its thread was killed. That is ignored, except by [`Tid::resume`], which always follows.
 use std::{
+    cell::RefCell,
     ffi::{c_uint, c_void},
     mem, ptr,
 };
@@ -18,11 +19,44 @@ const RESUME_FLAG: u64 = 1 << 16;
 /// Room for that register set on any CPU.
 const XSTATE_BYTES_MAX: usize = 16 << 10;
 
-/// The host's id of a thread.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tid(pub i32);
+thread_local! {
+    /// The host's id for each [`Tid`]. Only the thread that has started a process can trace it.
+    static HOST_IDS: RefCell<Vec<i32>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A real thread. It is not the host's id itself, because in a branch of the run it stands for the thread's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tid(usize);
 
 impl Tid {
+    pub(super) fn new(host_id: i32) -> Tid {
+        HOST_IDS.with_borrow_mut(|ids| {
+            ids.push(host_id);
+            Tid(ids.len() - 1)
+        })
+    }
+
+    pub(super) fn host_id(self) -> i32 {
+        HOST_IDS.with_borrow(|ids| ids[self.0])
+    }
+
+    /// Lets this value stand for another thread of the host, and returns the id of the previous one.
+    pub(super) fn rebind(self, host_id: i32) -> i32 {
+        HOST_IDS.with_borrow_mut(|ids| mem::replace(&mut ids[self.0], host_id))
+    }
+
+    /// Begins to trace the thread, which then stops. Returns false if the host forbids that.
+    pub(super) fn attach(self) -> bool {
+        // SAFETY: this request has no data.
+        unsafe { self.request(libc::PTRACE_ATTACH, 0, ptr::null_mut()) }
+    }
+
+    /// Lets the thread run, and no longer traces it.
+    pub(super) fn detach(self) {
+        // SAFETY: the data of this request is a number.
+        unsafe { self.request(libc::PTRACE_DETACH, 0, ptr::null_mut()) };
+    }
+
     /// Traces all threads and processes that this thread starts, and lets none of them outlive the simulator.
     pub fn set_options(self) {
         let options = libc::PTRACE_O_TRACESECCOMP
@@ -110,7 +144,7 @@ impl Tid {
     /// If the request takes a pointer, `data` must point to the type that it expects.
     unsafe fn request(self, request: c_uint, address: u64, data: *mut c_void) -> bool {
         // SAFETY: the caller guarantees that `data` is valid for this request.
-        unsafe { libc::syscall(libc::SYS_ptrace, u64::from(request), i64::from(self.0), address, data) == 0 }
+        unsafe { libc::syscall(libc::SYS_ptrace, u64::from(request), i64::from(self.host_id()), address, data) == 0 }
     }
 }
 

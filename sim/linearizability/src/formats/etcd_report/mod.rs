@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use super::{
     builder::{Ending, HistoryBuilder, Place},
     json,
+    workloads::refuse_other_claims,
 };
 use crate::{
     excerpt::{Excerpt, ParseError},
@@ -70,6 +71,7 @@ impl EtcdReport {
             let expected = "neither `--initial` nor `--order lines`, as etcd begins empty and its report has times";
             return Err(Excerpt { text: "one of them", ..text }.expected(expected));
         }
+        refuse_other_claims(Excerpt { text: "a report of etcd", ..text }, None, options.claims)?;
         let options = Options { order: Some(Order::Time), ..options };
         let mut history = self.history.finish();
         let mut hints = self.watched;

@@ -81,6 +81,7 @@ pub struct Violation {
     /// The call, the log entry or the watch that went wrong.
     pub subject: String,
     pub expected: String,
+    /// The first line says what was found. Further lines are indented, and explain it.
     pub got: String,
     /// The log index and the store's revision that the violation is about, if there is one.
     pub index: Option<u64>,
@@ -95,6 +96,8 @@ pub struct Violation {
     pub contradicted: Option<OpId>,
     /// The lease that the violation is about.
     pub lease: Option<i64>,
+    /// An `svg` element that draws a cycle of calls.
+    pub drawing: Option<Box<str>>,
 }
 
 impl Violation {
@@ -112,6 +115,7 @@ impl Violation {
             call: None,
             contradicted: None,
             lease: None,
+            drawing: None,
         }
     }
 

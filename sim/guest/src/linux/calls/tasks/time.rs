@@ -14,6 +14,8 @@ pub(super) const TIMER_SLACK_NS: u64 = 50_000;
 /// The time for which a thread that yields lets others run. Without it, a loop that yields would make a million calls a
 /// second.
 const YIELD_NS: u64 = 20_000;
+/// If a thread keeps yielding while no other one runs, that time doubles with every second call, up to this many times.
+const YIELD_DOUBLINGS: u64 = 8;
 
 pub fn clock_gettime(kernel: &mut Kernel, clock: i32, time: Address) -> Answer<()> {
     kernel.put(time, TimeFormat::Timespec.encode(kernel.clock.read(ClockKind::of(clock)?, kernel.process().cpu_ns)))
@@ -60,5 +62,11 @@ pub fn nanosleep(kernel: &mut Kernel, time: Address, remaining: Address) -> Answ
 }
 
 pub fn sched_yield(kernel: &mut Kernel) -> Answer {
-    kernel.take_time(YIELD_NS)
+    if !kernel.has_waited() {
+        let (tid, count) = kernel.yields;
+        kernel.yields = (kernel.tid, if tid == kernel.tid { count + 1 } else { 0 });
+        kernel.call().progress = (kernel.yields.1 / 2).min(YIELD_DOUBLINGS) as usize;
+    }
+    let doublings = kernel.call().progress;
+    kernel.take_time(YIELD_NS << doublings)
 }

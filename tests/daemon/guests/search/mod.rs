@@ -1,5 +1,8 @@
 //! With a `[search]` table, a sweep finds bugs in a scenario that lists no faults or checks. The same sweep passes for
 //! a correct program.
+mod branches;
+mod savings;
+
 use super::{Report, Scenario};
 
 fn with_search(steps: &[&str], more: &str) -> Scenario {
