@@ -27,7 +27,7 @@ body { margin: 16px; color: var(--text); background: light-dark(#ffffff, #16181c
 h1 { font-size: 18px; } h2 { font-size: 15px; } svg { max-width: 100%; }
 pre { white-space: pre-wrap; overflow-wrap: anywhere; }
 table { width: 100%; border-collapse: collapse; font-size: 13px; }
-th, td { text-align: left; padding: 1px 8px; border-bottom: 1px solid var(--border); overflow-wrap: anywhere; }
+th, td { text-align: left; padding: 1px 8px; border-bottom: 1px solid var(--border); } td { overflow-wrap: anywhere; }
 .place, .gap { color: var(--weak); white-space: nowrap; } .bar { width: 35%; }
 .bar div { height: 10px; min-width: 3px; background: #009e73; }
 .failed .bar div { background: #e69f00; }

@@ -81,6 +81,11 @@ fn token(text: &str) -> (Token, usize) {
 
 /// Returns the length of the leading whitespace and comments. In EDN, a comma counts as whitespace.
 fn blank_len(text: &str) -> usize {
+    // Nearly all tokens follow at most one space.
+    let spaces = usize::from(text.as_bytes().first() == Some(&b' '));
+    if matches!(text.as_bytes().get(spaces), Some(b'-'..=b':' | b'A'..=b'~')) {
+        return spaces;
+    }
     let is_blank = |char: char| char == ',' || char.is_whitespace();
     let mut rest = text.trim_start_matches(is_blank);
     while rest.starts_with(';') {
@@ -91,8 +96,30 @@ fn blank_len(text: &str) -> usize {
 }
 
 fn atom_len(text: &str) -> usize {
-    let ends = |char: char| char.is_whitespace() || ",;\"()[]{}".contains(char);
-    text.find(ends).unwrap_or(text.len())
+    let ends = |char| matches!(char, ',' | ';' | '"' | '(' | ')' | '[' | ']' | '{' | '}') || char.is_whitespace();
+    // Bytes are much faster to scan than characters.
+    let bytes = text.as_bytes();
+    let mut len = 0;
+    while len < bytes.len() && matches!(bytes[len], b'-'..=b':' | b'a'..=b'z') {
+        len += 1;
+    }
+    match bytes.get(len) {
+        None | Some(b' ' | b',' | b']') => len,
+        Some(_) => text[len..].find(ends).map_or(text.len(), |more| len + more),
+    }
+}
+
+/// Returns the length of the leading whole numbers that a space follows. Long lists mostly consist of those.
+fn numbers_len(bytes: &[u8]) -> usize {
+    let mut len = 0;
+    for (at, byte) in bytes.iter().enumerate() {
+        match byte {
+            b' ' => len = at + 1,
+            b'0'..=b'9' => {}
+            _ => break,
+        }
+    }
+    len
 }
 
 /// Returns the length of a string with its quotation marks; `None` if it does not end.
@@ -111,6 +138,9 @@ fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     let (mut at, mut closers) = (0, Vec::new());
     let mut missing_forms = usize::from(!from.text.starts_with("#_"));
     loop {
+        if !closers.is_empty() {
+            at += numbers_len(&from.text.as_bytes()[at..]);
+        }
         at += blank_len(&from.text[at..]);
         let rest = &from.text[at..];
         let here = || from.after(at);

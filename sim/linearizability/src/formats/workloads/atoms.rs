@@ -70,6 +70,13 @@ impl<'a> Form<'a> {
     }
 
     pub fn atoms(self, expected: &str) -> Result<Vec<Atom>, ParseError> {
+        // Most of a history is lists of plain numbers, which need no tokens.
+        if let Form::Edn(form) = self
+            && let Some(inside) = form.text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
+            && let Ok(numbers) = inside.split_ascii_whitespace().map(|it| it.parse::<i64>().map(Atom::from)).collect()
+        {
+            return Ok(numbers);
+        }
         self.list(expected)?.into_iter().map(Form::atom).collect()
     }
 
