@@ -317,6 +317,7 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         wall: Duration::from_secs(scenario.clock.epoch_s),
         drift_ppm_max: scenario.clock.drift_ppm_max,
         patterns: scenario.programs.patterns.clone(),
+        claims: scenario.programs.claims,
         comparison,
         file_system: scenario.disk.file_system,
         is_survey: scenario.programs.search.is_some(),

@@ -117,6 +117,7 @@ pub struct Settings {
     pub wall: Duration,
     pub drift_ppm_max: u32,
     pub patterns: Vec<Pattern>,
+    pub claims: detcd_linearizability::Claims,
     pub comparison: Option<Comparison>,
     pub file_system: FileSystem,
     /// Whether a search makes this run to learn its places.
@@ -352,7 +353,7 @@ impl Programs {
         let is_damaged = self.guests().iter().any(Guest::is_damaged);
         let printed = self.0.log.recorder().with(|record| {
             let excuse = |why: &str| if is_damaged { Some(why.to_owned()) } else { record.guest_calls.excuse(why) };
-            check_printed_history(&record.history, excuse)
+            check_printed_history(&record.history, self.0.settings.claims, excuse)
         });
         rows.extend(printed.map(|verdict| (HISTORY, verdict)));
         let exits = self.guests().iter().map(Guest::checked_exits).sum();

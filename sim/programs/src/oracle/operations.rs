@@ -1,6 +1,6 @@
 //! Checks the history that programs have printed, with the same checker as `check-history`.
 use detcd_history::{Event, OperationPhase, ProgramEvent, Stamped, Text};
-use detcd_linearizability::{self as linearizability, Judgement, Located, Options, Order};
+use detcd_linearizability::{self as linearizability, Claims, Judgement, Located, Options, Order};
 use detcd_oracle::{
     checkers::{Verdict, Violation},
     describe,
@@ -10,6 +10,8 @@ use super::recovery;
 
 /// The name of the check in reports.
 pub const HISTORY: &str = "history";
+const NO_HISTORY: &str =
+    "the scenario has `[history]`, but no program has printed a line such as `@detcd {\"call\":...}`";
 const NO_WRITE: &str = "no write has been acknowledged, so none could be lost. Let a client write, and print the end of \
                         each call";
 
@@ -34,12 +36,18 @@ pub fn printed_history(history: &[Stamped]) -> String {
     lines(history).flat_map(|line| [line.text, "\n"]).collect()
 }
 
-/// Returns the verdict on the printed history, or `None` if no program has printed one. `excuse` may give a reason why
-/// a store is not to blame if it has not recovered.
-pub fn check_printed_history(history: &[Stamped], excuse: impl FnOnce(&str) -> Option<String>) -> Option<Verdict> {
+/// Returns the verdict on the printed history, or `None` if there is none and nothing is claimed about it. `excuse` may
+/// give a reason why a store is not to blame if it has not recovered.
+pub fn check_printed_history(
+    history: &[Stamped],
+    claims: Claims,
+    excuse: impl FnOnce(&str) -> Option<String>,
+) -> Option<Verdict> {
     let lines: Vec<_> = lines(history).collect();
-    lines.first()?;
-    let Judgement { verdict, claim, counts, contradiction, last_checked, notes, .. } = match judge(history) {
+    if lines.is_empty() {
+        return (claims != Claims::default()).then(|| Verdict::Undecided { why: NO_HISTORY.into() });
+    }
+    let Judgement { verdict, claim, counts, contradiction, last_checked, notes, .. } = match judge(history, claims) {
         Ok(judgement) => judgement,
         Err(error) => {
             let printer = lines.get(error.line as usize - 1).map(|line| describe::event(&line.stamped.event).0);
@@ -76,8 +84,8 @@ fn acknowledges_write(stamped: &Stamped) -> bool {
     matches!(what, ProgramEvent::Operation { phase: OperationPhase::Succeeded, is_read: false, .. })
 }
 
-fn judge(history: &[Stamped]) -> Result<Judgement, linearizability::ParseError> {
-    let options = Options { order: Some(Order::Lines), ..Options::default() };
+fn judge(history: &[Stamped], claims: Claims) -> Result<Judgement, linearizability::ParseError> {
+    let options = Options { order: Some(Order::Lines), claims, ..Options::default() };
     linearizability::check_file(HISTORY, &printed_history(history), options).map(|(_, judgement)| judgement)
 }
 

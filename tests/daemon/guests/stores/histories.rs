@@ -109,3 +109,42 @@ fn a_drain_shows_what_a_queue_or_a_log_has_lost() {
     run(&marks(&send), &marks(&drain("[]")), "")
         .expect(1, &["7 was acknowledged, but a later drain of the log lacks it"]);
 }
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn write_skew_fails_a_run_only_if_the_scenario_claims_serializability() {
+    let first = [transaction(r#"[["r","x",[]],["append","y",1]]"#)];
+    let second = [transaction(r#"[["r","y",[]],["append","x",2]]"#), transaction(r#"[["r","x",[2]],["r","y",[1]]]"#)];
+    let claiming = |level| run(&marks(&first), &marks(&second), &format!("[history]\nisolation = '{level}'"));
+    let story = ["expected  serializable", "got       G2-item", "T2: b #2 read y -> [], append 2 to x", "But T2 comes"];
+    claiming("serializable").expect(1, &story);
+    claiming("snapshot-isolation").expect(0, &["history: holds (3 checks)"]);
+    claiming("snapshot").expect(64, &["history.isolation", "snapshot-isolation"]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn each_client_of_a_process_has_its_own_session() {
+    let reading_as = |client: u8| {
+        let mut calls = [r#"[["append","x",1]]"#, r#"[["r","x",[]]]"#, r#"[["r","x",[1]]]"#].map(transaction);
+        calls[0][0] = calls[0][0].replace('{', r#"{"client":1,"#);
+        calls[1][0] = calls[1][0].replace('{', &format!(r#"{{"client":{client},"#));
+        run(&marks(&calls), &[], "[history]\nisolation = 'strong-session-serializable'")
+    };
+    reading_as(1).expect(1, &["G-single-process"]);
+    reading_as(2).expect(0, &[]);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn queues_and_logs_are_held_to_the_promises_of_the_scenario() {
+    let enqueues = [1, 2].map(|value| call(&format!(r#""op":"enqueue","value":{value}"#), ""));
+    let drain = |value: &str| [call(r#""op":"drain""#, &format!(r#","value":{value}"#))];
+    let draining = |value, more| run(&marks(&enqueues), &marks(&drain(value)), more);
+    draining("[2,1]", "[history]\nmessage_order = 'producer'").expect(1, &["reordered-messages"]);
+    draining("[1,2]", "[history]\nisolation = 'serializable'").expect(2, &["expected transactions, because"]);
+    let send = [call(r#""op":"send","value":7"#, r#","offset":0"#)];
+    run(&marks(&send), &marks(&drain("[[0,7],[1,7]]")), "[history]\ndelivery = 'exactly-once'")
+        .expect(1, &["The message 7 was sent once, but is at the offsets 0 and 1."]);
+    run(&[], &[], "[history]\ndelivery = 'exactly-once'").expect(2, &["no program has printed a line such as"]);
+}

@@ -1,6 +1,7 @@
 //! The programs of a scenario, and the further rules for a scenario that has programs. This module only reads
 //! them, and `detcd-programs` runs them.
 mod checks;
+mod history;
 mod kubernetes;
 mod launch;
 mod options;
@@ -13,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use detcd_anomalies::Claims;
 pub use detcd_guest::{User, cpu_features, hash_file, hash_with_mode};
 use detcd_kubernetes::KUBECONFIG;
 
@@ -52,6 +54,8 @@ pub struct ProgramList {
     pub kubernetes: Option<KubernetesOptions>,
     pub patterns: Vec<Pattern>,
     pub key_checks: Vec<KeyCheck>,
+    /// What the history that the programs print must satisfy.
+    pub claims: Claims,
     pub search: Option<Search>,
     pub compare: Option<Compare>,
     /// Whether the simulator's own clients run beside the programs.
@@ -95,6 +99,7 @@ impl ProgramList {
         }
         list.has_clients = fields.is_set("workload") || fields.is_set("calls");
         (list.patterns, list.key_checks) = Pattern::read_all(fields, &list.names());
+        list.claims = history::read_claims(fields, !list.is_empty());
         let own: Vec<_> = list.all.iter().map(|program| program.name.clone()).collect();
         let manager = Vec::from_iter(list.kubernetes.iter().filter(|it| it.has_manager).map(|_| MANAGER.to_owned()));
         list.search =
