@@ -13,8 +13,8 @@ use detcd_world::{cluster::Cluster, seed::Seed};
 
 use super::plan::Plan;
 
-/// A run that may end early looks whether it can after this time, or after an eighth of the time for which its phase has
-/// lasted. A look compares all keys, which can take as long as simulating a second.
+/// A run that may end early looks whether it can after this time, or after an eighth of the time for which its phase
+/// has lasted. A look compares all keys, which can take as long as simulating a second.
 const LOOK: Duration = Duration::from_millis(500);
 
 pub struct Phases<'a> {

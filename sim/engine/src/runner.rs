@@ -262,10 +262,14 @@ pub(crate) async fn simulate_variants(plans: Arc<[Plan]>, variants: Variants, sh
     } else {
         judge_programs(&programs, phases, &shared).await;
     }
-    // If there is a comparison, it gives this reason.
-    let search_failure = plan.search_failure.clone().filter(|_| scenario.programs.compare.is_none());
-    shared.lock().checks.extend(search_failure.map(|why| ("search", Verdict::Undecided { why })));
+    shared.lock().checks.extend(search_failure(&plan));
     end_run(&cluster, &recorder, &shared, seed).await;
+}
+
+/// Returns the row that says why a search cannot work. If there is a comparison, that gives the reason instead.
+fn search_failure(plan: &Plan) -> Option<(&'static str, Verdict)> {
+    let why = plan.search_failure.clone().filter(|_| plan.scenario.programs.compare.is_none())?;
+    Some(("search", Verdict::Undecided { why }))
 }
 
 /// Starts the simulator's clients, the scenario's programs and Kubernetes, as far as the plan has them. Waits until

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 use crate::Output;
 
-/// A sentence about a thread, followed by its backtrace. Displaying it can take a second, because that reads the symbols.
+/// A sentence about a thread, followed by its backtrace. Displaying it can take a second, because that reads the
+/// symbols.
 pub type Report = Arc<dyn fmt::Display + Send + Sync>;
 
 /// A handle to a guest. Clones refer to the same guest. To pause all its processes, do not poll it. To kill them, drop

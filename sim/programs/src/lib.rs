@@ -67,10 +67,11 @@ use self::{
 pub use self::{
     checks::{
         comparison::{Comparison, INPUT_LOST},
-        output::{MARK, is_panic},
+        output::is_panic,
     },
     guest::{Cores, Debugging, Guest, cache},
     log::{Log, Stop},
+    oracle::MARK,
     store::StoreLog,
 };
 use crate::oracle::{HISTORY, check_printed_history};

@@ -1,10 +1,10 @@
 //! `shrink`: takes everything out of a failing run that its failure does not need.
 //!
-//! Each candidate is a repro file that runs in a process of its own, or [in a branch](super::branches). It is kept if the run still fails with the same
-//! checker and cause. First the run is cut off at the violation, because nothing later can have led to it. Then faults
-//! are left out, the last ones first, because everything before them stays the same. Then it tries to leave out each
-//! remaining fault with different luck, meaning another order of tasks or another seed. See
-//! [`significance`](super::significance).
+//! Each candidate is a repro file that runs in a process of its own, or [in a branch](super::branches). It is kept if
+//! the run still fails with the same checker and cause. First the run is cut off at the violation, because nothing
+//! later can have led to it. Then faults are left out, the last ones first, because everything before them stays the
+//! same. Then it tries to leave out each remaining fault with different luck, meaning another order of tasks or another
+//! seed. See [`significance`](super::significance).
 use std::{
     collections::HashSet,
     fs,

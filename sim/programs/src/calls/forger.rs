@@ -1,4 +1,4 @@
-//! Answers a call with an error in place of the server, and keeps the connection valid for both of its ends.
+//! Answers a call with an error in place of the server, without breaking the protocol for either end.
 //!
 //! With HTTP/1, the error closes the connection. The server may have got the start of the request, and drops it then.
 //!

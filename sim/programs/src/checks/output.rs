@@ -13,10 +13,8 @@ use detcd_world::executor::SimTime;
 use parking_lot::Mutex;
 
 use super::{Checks, Kind, assertions::Assertions, operations::Operations};
-use crate::{calls::shorten, leaders::Leaders, log::Log};
+use crate::{calls::shorten, leaders::Leaders, log::Log, oracle::MARK};
 
-/// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
-pub const MARK: &str = "@detcd ";
 const MARKS: &str = "enter NAME [HOLDER], leave NAME [HOLDER], write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, \
     note TEXT, or a JSON object of a history. Each placeholder is one word, except WHY and TEXT";
 

@@ -5,7 +5,7 @@ use detcd_history::{Event, ProgramEvent, Stamped, family_of, without_random_word
 use detcd_oracle::describe;
 use detcd_sim_core::scenario::programs::Machines;
 
-use crate::checks::output::MARK;
+use super::MARK;
 
 /// The most errors that a report lists.
 const SHOWN: usize = 6;

@@ -32,3 +32,6 @@ pub use self::{
     places::{CallPlace, Places, ProgramPlaces, WatchPlace},
     reference::{Difference, Reference},
 };
+
+/// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
+pub const MARK: &str = "@detcd ";

@@ -48,8 +48,8 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Returns how far the run's seed lies above the seed of its world. The single faults of one list all have the world
-    /// of its run without faults, so their runs can branch from one simulation. A mixture has a world of its own.
+    /// Returns how far the run's seed lies above the seed of its world. The single faults of one list all have the
+    /// world of its run without faults, so their runs can branch from one simulation. A mixture has a world of its own.
     pub fn offset(self) -> u64 {
         if self.position <= self.faults { self.position } else { 0 }
     }

@@ -1,8 +1,8 @@
 //! Waits for a time or an event without leaving a trace in the run.
 //!
-//! A task that only sleeps already changes a run, because it takes a turn, a random number and a place among the timers.
-//! A *dormant* callback takes none of these. So runs that differ in their dormant callbacks are exactly the same until
-//! one of these does something.
+//! A task that only sleeps already changes a run, because it takes a turn, a random number and a place among the
+//! timers. A *dormant* callback takes none of these. So runs that differ in their dormant callbacks are exactly the
+//! same until one of these does something.
 use std::{
     cell::RefCell,
     collections::BTreeMap,

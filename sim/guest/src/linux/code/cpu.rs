@@ -1,4 +1,5 @@
-//! Answers the instructions whose results would depend on the host's CPU: `cpuid`, `xgetbv`, `rdrand`, `rdseed` and `rdtsc`.
+//! Answers the instructions whose results would depend on the host's CPU: `cpuid`, `xgetbv`, `rdrand`, `rdseed` and
+//! `rdtsc`.
 //!
 //! Libraries choose their code by `cpuid`, so a guest always sees the same CPU. It is an Intel of the level x86-64-v3
 //! with AES, and has no random number generator. A host that lacks one of its features hides that feature too.

@@ -4,7 +4,7 @@
 //! A program whose table has another format still runs. It only lacks switch points, and sees the host's CPU.
 use std::ops::Range;
 
-use super::binary::Elf;
+use super::elf::Elf;
 use crate::linux::abi::{field, until_zero};
 
 /// kube-apiserver starts with a loop around a `select` of a closed channel. Its rounds differ, so finding it would cost
@@ -47,6 +47,12 @@ pub fn functions<'a>(elf: &Elf<'a>) -> Vec<Function<'a>> {
         Some(functions)
     };
     read().unwrap_or_default()
+}
+
+/// Returns the name of the Go function at this address.
+pub fn function_at(elf: &Elf<'_>, address: u64) -> Option<String> {
+    let function = functions(elf).into_iter().find(|function| function.range.contains(&address))?;
+    Some(String::from_utf8_lossy(function.name).into())
 }
 
 /// Returns the functions with their offsets from the start of Go's code.

@@ -90,7 +90,8 @@ impl Trace {
     /// Chooses the instruction that is to count the rounds. The choice does not depend on where the trace has begun.
     ///
     /// In a loop that idles, the instruction runs once in a round, so that the thread always stands there in the same
-    /// state. In an unknown loop, it runs in each quarter of the trace, so that a rare branch is not taken for the loop.
+    /// state. In an unknown loop, it runs in each quarter of the trace, so that a rare branch is not taken for the
+    /// loop.
     pub fn place(&self) -> Option<u64> {
         let quarter = self.path.len().div_ceil(4).max(1);
         let mut seen: BTreeMap<u64, (usize, u8)> = BTreeMap::new();

@@ -1,6 +1,6 @@
 //! The machine code of a real process, and the changes that the simulator makes to it in memory.
 //!
-//! - `binary` finds the functions of a program or a library, and `go` those of Go.
+//! - `elf` reads a program or a library, and `go` the table of a Go program. `binary` finds the places to patch.
 //! - `cpu` answers the instructions whose results would depend on the host's CPU.
 //! - `stepper` executes single instructions. `loops` uses it to find out what a loop does.
 //! - `stub` builds the code that counts the rounds of a loop.
@@ -9,7 +9,8 @@
 //! instruction is not affected.
 mod binary;
 pub mod cpu;
-mod go;
+mod elf;
+pub mod go;
 pub mod loops;
 mod stepper;
 mod stub;
@@ -28,7 +29,8 @@ use rand_xoshiro::{
 
 use self::stub::Stub;
 pub use self::{
-    binary::{Binary, Elf},
+    binary::Binary,
+    elf::Elf,
     stepper::{Stepper, decode},
 };
 use super::{

@@ -44,7 +44,8 @@ impl<'a> Stepper<'a> {
         Stepper { tracee, thread, registers, code, factory: InstructionInfoFactory::new() }
     }
 
-    /// Describes the next instruction. Returns `None` if it enters the kernel, or is or leads into the simulator's code.
+    /// Describes the next instruction. Returns `None` if it enters the kernel, or is or leads into the simulator's
+    /// code.
     pub fn next(&mut self) -> Option<Effects> {
         let instruction = decode(self.tracee, self.registers.rip);
         let is_own = |address: u64| is_in_vdso(address) || self.code.is_in_stub(address);

@@ -1,4 +1,5 @@
-//! Builds the code of a *yield point*: an instruction that counts how often it runs, and traps after a number of rounds.
+//! Builds the code of a *yield point*: an instruction that counts how often it runs, and traps after a number of
+//! rounds.
 //!
 //! The instruction is replaced by a jump to a stub, which counts, executes a copy of the instruction, and jumps back.
 //! The stub changes no register, no flag and nothing on the stack.

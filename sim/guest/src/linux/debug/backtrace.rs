@@ -9,7 +9,7 @@ use gimli::{CfaRule, RegisterRule, UnwindContext, UnwindSection, X86_64};
 
 use crate::linux::{
     abi::field,
-    code::{Code, Elf, Module},
+    code::{Code, Elf, Module, go},
     tracee::{Registers, Tracee},
 };
 
@@ -107,7 +107,7 @@ fn names(loader: Option<&Loader>, file: &File, address: u64) -> Vec<String> {
         names.push(format!("{function}{}", line.unwrap_or_default()));
     }
     if names.is_empty() {
-        let name = Elf::read(file, |elf| elf.go_function(address).or_else(|| elf.symbol(address))).flatten();
+        let name = Elf::read(file, |elf| go::function_at(elf, address).or_else(|| elf.symbol(address))).flatten();
         names.extend(name.map(|name| addr2line::demangle_auto(name.into(), None).into_owned()));
     }
     names

@@ -81,8 +81,8 @@ impl Kernel {
         self.wait(wakeup, None, OnSignal::Finish)
     }
 
-    /// Lets the host trap `cpuid` for a while, if it can. That instruction is patched in files, but the JVM generates it
-    /// when it starts. The trap makes each system call slower by a tenth, so it lasts only for [`CPUID_TURNS`].
+    /// Lets the host trap `cpuid` for a while, if it can. That instruction is patched in files, but the JVM generates
+    /// it when it starts. The trap makes each system call slower by a tenth, so it lasts only for [`CPUID_TURNS`].
     fn trap_cpuid(&mut self) {
         if self.process().image.cpuid_turns.is_none() {
             let traps = self.process().image.tracee.trap_cpuid(self.thread().real, true);

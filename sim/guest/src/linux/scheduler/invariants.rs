@@ -1,6 +1,7 @@
 //! Asserts what must be true of a kernel between two steps.
 //!
-//! A mistake of the simulated kernel would otherwise look like a bug of the guest, such as a thread that never wakes up.
+//! A mistake of the simulated kernel would otherwise look like a bug of the guest, such as a thread that never wakes
+//! up.
 use std::collections::BTreeSet;
 
 use crate::linux::kernel::{INIT, Kernel, Process, Thread, UNBLOCKABLE};

@@ -6,8 +6,8 @@
 //! - A loop that *idles* is in the same state in each round, so it gets its yield point at once.
 //! - In a loop that *counts*, the number of rounds has left a trace. So the run begins again, and sets the yield point
 //!   when this turn first reaches the loop.
-//! - An *unknown* loop is treated in the same way, but only after [`Options::patience`], because it may be a computation
-//!   that ends by itself.
+//! - An *unknown* loop is treated in the same way, but only after [`Options::patience`], because it may be a
+//!   computation that ends by itself.
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
@@ -51,7 +51,8 @@ impl LongTurn {
         LongTurn { began_ns, ticks: 0, places: BTreeSet::new(), steady_since: None, closer_looks: 0 }
     }
 
-    /// Handles a tick of the host's timer. Returns true if the thread now stands at a yield point, in a loop that idles.
+    /// Handles a tick of the host's timer. Returns true if the thread now stands at a yield point, in a loop that
+    /// idles.
     pub fn tick(&mut self, kernel: &mut Kernel, options: &Options) -> Answer<bool> {
         self.ticks += 1;
         let instructions = match self.ticks {

@@ -35,7 +35,8 @@ const PAUSE_NS: (u64, u64) = (100_000, 20_000_000);
 /// A thread that was not preempted for this long has left its loop.
 const GAP_NS: u64 = 200_000_000;
 
-/// The spinners, by [`Kernel::thread_or_goroutine`]. Go interrupts a goroutine that spins, and moves it to other threads.
+/// The spinners, by [`Kernel::thread_or_goroutine`]. Go interrupts a goroutine that spins, and moves it to other
+/// threads.
 #[derive(Default)]
 pub struct Spinners(BTreeMap<u64, Spinner>);
 

@@ -1,8 +1,8 @@
 //! Switches threads between their system calls, so that races on memory can show.
 //!
-//! The seed sets *switch points* at the starts of a few functions. A thread that reaches one is stepped up to one of its
-//! next writes to memory, and is held back there while others run. Functions are drawn uniformly, so code that seldom
-//! runs gets as much attention as hot code. This is the method of DataCollider (Erickson et al., OSDI 2010).
+//! The seed sets *switch points* at the starts of a few functions. A thread that reaches one is stepped up to one of
+//! its next writes to memory, and is held back there while others run. Functions are drawn uniformly, so code that
+//! seldom runs gets as much attention as hot code. This is the method of DataCollider (Erickson et al., OSDI 2010).
 use iced_x86::Mnemonic;
 
 use crate::{

@@ -10,7 +10,7 @@ use std::{
     rc::{Rc, Weak},
 };
 
-use super::{Mapping, Registers, Sharing, Tracee, launch::pin, vdso};
+use super::{Mapping, Registers, Sharing, Tracee, affinity::pin, vdso};
 use crate::{Error, linux::abi::Answer};
 
 /// The marks in `/proc/PID/smaps` of memory that a child would not get, each with the advice that sets and clears it.

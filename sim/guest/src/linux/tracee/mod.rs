@@ -2,6 +2,7 @@
 //!
 //! The real process has only memory and registers. It has no descriptors and no signal handlers, and the simulator is
 //! its parent. It leads a process group of its own, so a wait for that group reports its threads and nothing else.
+mod affinity;
 mod copy;
 mod launch;
 mod loader;
@@ -13,8 +14,9 @@ use std::{cell::RefCell, ffi::c_void, fs, io, ops::Range, os::fd::AsRawFd, proce
 
 use self::ptrace::with_arguments;
 pub use self::{
+    affinity::unpin,
     copy::{ProcessCopy, all},
-    launch::{Program, check_host, prepare_host, unpin},
+    launch::{Program, check_host, prepare_host},
     loader::LoaderName,
     maps::Mapping,
     ptrace::{Registers, Tid, VECTOR_BYTES, arguments},

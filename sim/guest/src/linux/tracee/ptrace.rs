@@ -11,8 +11,8 @@ pub type Registers = libc::user_regs_struct;
 
 /// The register set of the floating-point and vector units, in the format of the instruction `xsave`.
 const NT_X86_XSTATE: u64 = 0x202;
-/// The part of that register set that a guest can see, including AVX-512. It is the same on every CPU, so that the layout
-/// of stacks does not depend on the host.
+/// The part of that register set that a guest can see, including AVX-512. It is the same on every CPU, so that the
+/// layout of stacks does not depend on the host.
 pub const VECTOR_BYTES: usize = 2_696;
 /// The flag with which the CPU ignores a hardware breakpoint once. The kernel sets it at such a breakpoint.
 const RESUME_FLAG: u64 = 1 << 16;

@@ -6,8 +6,8 @@ import random
 import history
 import rocksdict  # type: ignore[import-not-found]
 
-# Without options, the binding would read them from a file of its own, which it does not sync.
-DATABASE = rocksdict.Rdict("numbers", rocksdict.Options())
+# Other modes need a file of the binding, which it does not sync.
+DATABASE = rocksdict.Rdict("numbers", rocksdict.Options(raw_mode=True))
 OPTIONS = rocksdict.WriteOptions()
 OPTIONS.sync = os.environ["SYNC"] == "yes"
 DATABASE.set_write_options(OPTIONS)
@@ -15,12 +15,12 @@ DATABASE.set_write_options(OPTIONS)
 
 class RocksDb:
     def add(self, number: int) -> None:
-        DATABASE[number] = "x" * (number % 5_000)
+        DATABASE[str(number).encode()] = b"x" * (number % 5_000)
         if random.random() < 0.1:
             DATABASE.flush()
 
     def read(self) -> list[int]:
-        return list(DATABASE.keys())
+        return [int(key) for key in DATABASE.keys()]  # noqa: SIM118 - It is no dict.
 
 
 history.work(RocksDb)
