@@ -133,7 +133,7 @@ impl Plan {
             return None;
         }
         let mut table: toml::Table = scenario.text.parse().ok()?;
-        table.retain(|name, _| !["claim", "found", "faults"].contains(&name));
+        table.retain(|name, _| !["claim", "found", "faults", "fault_seed"].contains(&name));
         let fork = self.fork.as_ref().map(|fork| (fork.at, &fork.without, fork.latencies > 0));
         let Plan { seed, interleaving, bug, debugging, .. } = self;
         Some(format!("{table} {:?}", (scenario.programs.folder(), seed, interleaving, bug, debugging, fork)))

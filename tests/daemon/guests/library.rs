@@ -109,17 +109,16 @@ fn a_command_can_run_as_root() {
     });
 }
 
-/// This test takes half a minute, because a guest counts as hung only after that much CPU time.
 #[test]
-#[cfg_attr(any(quick, no_guests), ignore = "takes long; needs Linux on x86-64, and ptrace")]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {
     let step = "sleep 87654";
-    let command = specimen(&["fork", "busy", step]);
+    let command = specimen(&["fork", "spin", step]);
     let failure = Test::default().seeds(1..=1).failure(move |world| {
         world.start_command("a", &command);
-        sleep(seconds(1))
+        sleep(seconds(11))
     });
-    assert!(failure.unwrap().why.starts_with("hang: a has finished no system call for 30 seconds of CPU time"));
+    assert!(failure.unwrap().why.starts_with("hang: a hangs: the thread "));
     assert_eq!(children_with(step), 0);
 }
 

@@ -84,7 +84,8 @@ impl Start {
 impl Schedule {
     pub fn new(scenario: &Scenario, seed: Seed) -> Schedule {
         let entries = scenario.faults.iter();
-        let mut faults: Vec<_> = entries.clone().flat_map(|entry| plan(entry, scenario.cluster.nodes, seed)).collect();
+        let own = scenario.programs.fault_seed.map_or(seed, Seed);
+        let mut faults: Vec<_> = entries.clone().flat_map(|entry| plan(entry, scenario.cluster.nodes, own)).collect();
         faults.sort_by_key(|planned| planned.start.earliest());
         Schedule {
             faults,

@@ -507,8 +507,7 @@ impl ProgramMachine for Guest {
 
     fn power_off(&self, torn: Option<Seed>) -> bool {
         match torn {
-            // The runs of a search share their seed, and must not all have the same luck.
-            Some(seed) => self.lose_power(&mut seed.child("at", SimTime::current().now().as_nanos() as u64).rng()),
+            Some(seed) => self.lose_power(&mut seed.rng()),
             None => self.lose_power(&mut Zeros),
         }
     }

@@ -82,10 +82,14 @@ fn choose_by(scenario: &Scenario, survey: Survey, seed: u64) -> Searched {
         Some(None) => faults::mixture(scenario, &survey.places, &list, Seed(seed).child("mixture", 0)),
     };
     let failure = obstacle(scenario, &survey, &list);
+    let choice = Choice { position, faults: list.len() as u64 };
+    let mut scenario = scenario.clone();
+    // Runs that share their world must not also share their luck, such as what a power loss takes.
+    scenario.programs.fault_seed = Some(seed & i64::MAX as u64).filter(|_| choice.offset() > 0);
     Searched {
-        scenario: with_faults(scenario, Some(&faults)),
+        scenario: with_faults(&scenario, Some(&faults)),
         reference: failure.clone().map_or(Ok(Arc::new(survey.reference)), Err),
-        choice: Some(Choice { position, faults: list.len() as u64 }),
+        choice: Some(choice),
         failure,
     }
 }
@@ -159,6 +163,7 @@ fn with_faults(scenario: &Scenario, chosen: Option<&Faults>) -> Scenario {
     let mut table: Table = scenario.text.parse().expect("a scenario is valid TOML");
     changed.programs.search = None;
     table.remove("search");
+    table.extend(scenario.programs.fault_seed.map(|seed| ("fault_seed".to_owned(), Value::Integer(seed as i64))));
     table.insert("ends_early".into(), scenario.programs.ends_early.into());
     // A search turns the comparison on, so the text has to name it once the search is gone.
     if scenario.programs.compare.is_some() {

@@ -29,8 +29,8 @@ const SEEDS: [u64; 2] = [0, 1_000_000];
 /// The second run's wall clock is later by a day, an hour, a minute and a second, so that its timestamps differ.
 const LATER_S: u64 = 90_061;
 /// These fields of a scenario make no difference to a run without faults.
-const UNUSED: [&str; 9] =
-    ["claim", "found", "environment", "spins", "ends_early", "faults", "expect", "search", "compare"];
+const UNUSED: [&str; 10] =
+    ["claim", "found", "environment", "spins", "ends_early", "faults", "fault_seed", "expect", "search", "compare"];
 
 static KNOWN: Mutex<BTreeMap<String, Result<Survey, String>>> = Mutex::new(BTreeMap::new());
 

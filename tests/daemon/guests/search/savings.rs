@@ -19,7 +19,8 @@ fn a_run_ends_early_only_if_it_has_caught_up() {
     };
     // The program starts at 2.5 s, is down for one second, and the recovery phase has five.
     assert_eq!(simulated_s(&["etcd put one a", "etcd put two a"], ""), 9);
-    assert_eq!(simulated_s(&["etcd put one a", "sleep 20000", "etcd put two a"], ""), 29);
+    // The run waits for the second write, and by then looks only every three seconds.
+    assert_eq!(simulated_s(&["etcd put one a", "sleep 20000", "etcd put two a"], ""), 31);
     assert!(simulated_s(&["etcd put one a", "etcd put two a"], "ends_early = false") >= 45);
     assert!(simulated_s(&["etcd idle-if-any one", "etcd put one a", "etcd put two a"], "") >= 45);
 }

@@ -22,7 +22,7 @@ fn a_search_finds_each_known_mistake() {
         ("map no-sync", LOST_ELEMENT),
         ("map syncs-too-little", LOST_ELEMENT),
     ] {
-        sweep(&store(mistaken, "[search]"), "1..20").expect(1, &[symptom]);
+        sweep(&store(mistaken, "[search]"), "1..28").expect(1, &[symptom]);
     }
 }
 

@@ -127,7 +127,7 @@ fn mistakes_of_one_field() {
     ];
     insta::assert_snapshot!(report(CLAIM, &texts, ""), @"
     colour = 'red'
-    x.toml:2: colour: unknown field; one of claim, found, swarm, world, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, kubernetes, programs, setup_ms, ends_early, spins, checks, history, search, compare, folder, faults, expect, bounds, environment
+    x.toml:2: colour: unknown field; one of claim, found, swarm, world, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, kubernetes, programs, setup_ms, ends_early, spins, fault_seed, checks, history, search, compare, folder, faults, expect, bounds, environment
 
 
     [cluster]

@@ -63,6 +63,8 @@ pub struct ProgramList {
     /// The longest time that the programs may take to become ready.
     pub setup_ms: u64,
     pub spins: Vec<MachineSpin>,
+    /// The seed for the random choices of the faults, if that is not the run's.
+    pub fault_seed: Option<u64>,
     /// Whether the run ends as soon as it has recovered from its faults.
     pub ends_early: bool,
     /// The folder against which relative paths are resolved, if the scenario sets one.
@@ -91,6 +93,10 @@ impl ProgramList {
         list.ends_early =
             fields.flag("ends_early", doc, false) || (fields.is_set("search") && !fields.is_set("ends_early"));
         list.spins = MachineSpin::read_all(fields);
+        let doc = "If this is set, the faults take their random choices from this seed instead of the run's. The runs \
+                   of a search share one seed, so their repro files have this field.";
+        let fault_seed = fields.number("fault_seed", doc, 0..=i64::MAX as u64, 0);
+        list.fault_seed = fields.is_set("fault_seed").then_some(fault_seed);
         if list.machines().len() as u64 > PROGRAMS_MAX {
             fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
         }
