@@ -307,7 +307,10 @@ async fn until_failure(world: World, coverage: &Coverage, program: impl Future<O
         Poll::Pending => {}
         Poll::Ready(Stop::Failed(Abort { text, .. })) => panic_any(FailedCheck(text)),
         Poll::Ready(Stop::Undecided(why)) => {
-            coverage.give_up(why.clone());
+            // A run that has found a spin begins again, so this attempt is no obstacle.
+            if world.log().recorder().with(|record| record.new_spin.is_none()) {
+                coverage.give_up(why.clone());
+            }
             panic_any(FailedCheck(why));
         }
     };

@@ -118,8 +118,20 @@ fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {
         world.start_command("a", &command);
         sleep(seconds(11))
     });
-    assert!(failure.unwrap().why.starts_with("hang: a hangs: the thread "));
+    let why = failure.unwrap().why;
+    assert!(why.starts_with("check: a hangs: the thread "), "{why}");
     assert_eq!(children_with(step), 0);
+}
+
+#[test]
+#[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
+fn a_test_begins_again_if_its_guest_counts_while_it_spins() {
+    let command = specimen(&["count-until-set", "print @detcd fail it has gone on"]);
+    let failure = Test::default().seeds(1..=1).failure(move |world| {
+        world.start_command("a", &command);
+        sleep(seconds(1))
+    });
+    assert!(failure.unwrap().why.starts_with("check: a says: it has gone on"));
 }
 
 #[test]

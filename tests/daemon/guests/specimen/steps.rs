@@ -8,7 +8,9 @@ use std::{
     io::{self, Write},
     mem,
     net::TcpStream,
-    process, ptr, thread,
+    process, ptr,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -51,6 +53,7 @@ pub fn take_all() -> io::Result<()> {
             "direct" => store::write_directly()?,
             "abort" => process::abort(),
             "panic" => drop(thread::spawn(|| panic!("in another thread")).join()),
+            "count-until-set" => count_until_set(),
             "busy" => loop {
                 std::hint::black_box(process::id());
             },
@@ -132,6 +135,20 @@ fn rdrand() {
         mem::transmute::<*mut libc::c_void, extern "C" fn() -> u64>(page)()
     };
     println!("drawn {number}");
+}
+
+/// Counts without a system call until another thread has slept for a while.
+fn count_until_set() {
+    static IS_SET: AtomicBool = AtomicBool::new(false);
+    thread::spawn(|| {
+        thread::sleep(Duration::from_millis(10));
+        IS_SET.store(true, Relaxed);
+    });
+    let mut rounds = 0_u64;
+    while !IS_SET.load(Relaxed) {
+        rounds = rounds.wrapping_add(1);
+    }
+    println!("counted {rounds}");
 }
 
 fn await_term() {
