@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn the_help_lists_each_command_and_is_wrapped() {
         let help = parser().render_long_help().to_string();
-        for command in parser().get_subcommands() {
+        for command in parser().get_subcommands().filter(|command| !command.is_hide_set()) {
             assert!(help.contains(&format!("\n  {} ", command.get_name())), "{}", command.get_name());
         }
         for name in GROUPS.iter().flat_map(|(_, names)| *names) {
