@@ -1,8 +1,8 @@
 //! Makes runs that differ only in their faults in one child process, which branches where they part.
 //!
 //! The child is the hidden command `branches`. It reads the arguments of one `run` from each line of its input, and
-//! answers with lines that have the number of a run and its summary. Each run that it leaves out, for whatever reason,
-//! is then made from the start. Both ways give the same result.
+//! answers with lines that have the number of a run and its summary. If the child gives no answer for a run, the
+//! parent makes that run from the start. Both ways give the same result.
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, BufRead, BufReader, Write},

@@ -1,8 +1,8 @@
 //! Checks logs, such as the partitions of Kafka. A log keeps each message at an offset, and reading takes nothing away.
 //!
-//! Offsets may have gaps. An offset is *known* once an acknowledgement or a read has shown its message. Whatever the
-//! promises, an offset has only one message, and a read has all known offsets of its range in ascending order. A
-//! duplicate is one message at two offsets, so to read an offset again is none.
+//! Offsets may have gaps. An offset is *known* once an acknowledgement or a read has shown its message. Under every
+//! delivery guarantee, an offset has only one message, and a read has all known offsets of its range in ascending
+//! order. A duplicate is one message at two offsets. Reading the same offset again is not a duplicate.
 use std::{collections::BTreeMap, fmt};
 
 use super::{

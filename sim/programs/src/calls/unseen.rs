@@ -13,7 +13,7 @@ use super::{
     valve::{Cargo, Valve},
 };
 
-/// Of each connection, this many of the oldest items are read.
+/// The most items that are read from one connection, starting with the oldest.
 const ITEMS_MAX: usize = 64;
 /// The most keys that are recorded for one write.
 const KEYS_MAX: usize = 3;

@@ -41,7 +41,7 @@ impl Activity {
             _ => None,
         });
         let changes: Vec<_> = changes.collect();
-        // Of the control plane, only the steps and the controller manager make calls that are seen.
+        // The only recorded calls from the control plane are those of the steps and the controller manager.
         let is_of_step = |change: &&&Change| writer(change).is_some_and(|machine| !tested.contains_key(machine));
         let applied: BTreeSet<_> = changes.iter().filter(is_of_step).map(|change| &change.key).collect();
         let mut activity =

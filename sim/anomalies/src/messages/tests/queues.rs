@@ -84,7 +84,7 @@ fn random_history(rng: &mut Rng) -> Vec<Call<QueueOp>> {
     history
 }
 
-/// A queue that does whatever its promises allow. Its fields have the indexes of calls.
+/// A model queue that can make every move that its guarantees allow. Its fields hold the indexes of calls.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Model {
     done: BTreeSet<usize>,

@@ -1,8 +1,9 @@
 //! Finds out whether a thread that makes no system call waits for another one, and where its loop can count rounds.
 //!
-//! The thread is followed until it is back at its first instruction. Whatever differs then is *varying*, and so is all
-//! that the round has computed from it. If no branch and no address depends on anything varying, all further rounds
-//! take the same path. The loop can then end only when another thread changes the memory that it reads.
+//! The analysis follows the thread until it is back at its first instruction. A value that differs then is *varying*,
+//! and so is each value that the round has computed from it. If no branch and no address depends on a varying value,
+//! all further rounds take the same path. The loop can then end only when another thread changes the memory that it
+//! reads.
 use std::{collections::BTreeMap, collections::BTreeSet, ops::Range};
 
 use iced_x86::{FlowControl, Mnemonic, OpAccess, OpKind, Register};
