@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     /// Scripts, or folders of scripts, that are not tasks because only a script, a test, cargo or dpkg starts them.
-    const PARTS: [&str; 17] = [
+    const PARTS: [&str; 18] = [
         ".ci/rustc",
         "deploy/debian",
         "deploy/image-files",
@@ -355,6 +355,7 @@ mod tests {
         "examples/python",
         "sim/src/init/templates",
         "examples/stores",
+        "tests/daemon/guests/processes/programs",
         "tests/ecosystem/clients",
         "tests/ecosystem/installations",
         "tests/ecosystem/questions",
