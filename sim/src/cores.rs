@@ -7,7 +7,7 @@ use detcd_engine::{
 };
 use detcd_history::{Event, Nanos, ProgramEvent};
 use detcd_programs::{Cores, is_panic};
-use detcd_sim_core::run::Run;
+use detcd_sim_core::{run::Run, scenario::programs::without_pod};
 
 /// # Errors
 /// Fails unless a program runs on a machine with this name.
@@ -15,7 +15,7 @@ pub fn check_machine(plan: &Plan, machine: &str) -> Result<(), String> {
     let machines = Vec::from_iter(plan.scenario.programs.machines().into_keys());
     match &machines[..] {
         [] => Err("--core saves the processes of a program, and this scenario has no programs".into()),
-        _ if machines.iter().any(|name| name == machine) => Ok(()),
+        _ if machines.iter().any(|name| name == without_pod(machine)) => Ok(()),
         _ => Err(format!("--core {machine}: no program has this machine; expected one of {}", machines.join(", "))),
     }
 }

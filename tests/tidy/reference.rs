@@ -172,6 +172,7 @@ fn targets(properties: Properties) -> &'static str {
         Targets::OneNode if properties.hits_programs => "`on` must be one member, or a program.",
         Targets::OneNode => "`on` must be one member.",
         Targets::OneSpare => "`on` must be `spare`.",
+        Targets::Pods => "`on` must be a program with `for_image`, or one of its pods.",
         Targets::Program => "`on` must be a program, or one of its machines.",
     }
 }

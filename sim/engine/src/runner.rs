@@ -286,7 +286,7 @@ async fn start_callers(plan: &Plan, cluster: &Cluster, common: &Common, programs
     programs.expect_ready(list);
     programs.start_all(&list.all, list.folder());
     list.kubernetes.iter().for_each(|kubernetes| programs.start_kubernetes(kubernetes, list.folder()));
-    if list.awaited().next().is_none() {
+    if list.awaited().next().is_none() && !list.has_setup_steps() {
         return Duration::ZERO;
     }
     programs.set_up(list).await;
@@ -326,6 +326,8 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         file_system: scenario.disk.file_system,
         is_survey: scenario.programs.search.is_some(),
         debugging: plan.debugging.clone(),
+        has_kubernetes: scenario.programs.kubernetes.is_some(),
+        in_pods: scenario.programs.in_pods().cloned().collect(),
     };
     Programs::new(net.clone(), store, Seed(plan.seed), settings)
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, fs, io, mem, ptr, sync::Arc};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use crate::Output;
+use crate::{Child, Command, Container, Exit, Output, Part, container::Spawn};
 
 /// A sentence about a thread, followed by its backtrace. Displaying it can take a second, because that reads the
 /// symbols.
@@ -18,7 +18,7 @@ pub struct Control(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    task: AtomicWaker,
+    task: Arc<AtomicWaker>,
     /// For each output, the bytes after the last newline.
     lines: Mutex<[Vec<u8>; Output::ALL.len()]>,
 }
@@ -30,6 +30,9 @@ struct State {
     /// Maps the id of each real process to the id that the guest sees. An entry is removed before the host can reuse
     /// the real id for another process.
     processes: BTreeMap<i32, i32>,
+    /// The processes that the machine has yet to start.
+    spawns: Vec<Spawn>,
+    children: Vec<Child>,
     crash: Option<Report>,
     endless_loop: Option<Report>,
 }
@@ -44,7 +47,31 @@ pub struct ProcessInfo {
 }
 
 impl Control {
-    /// Sends a signal to the guest's first process, which gets it when the guest runs next.
+    /// Starts a process in a container when the guest runs next. The machine must have no command of its own.
+    pub fn spawn(&self, command: Command, container: Container, part: Part) -> Child {
+        let child = Child::new(self.0.task.clone());
+        let State { spawns, children, .. } = &mut *self.0.state.lock();
+        children.retain(|child| child.ending().is_none());
+        children.push(child.clone());
+        spawns.push(Spawn { command, container, part, child: child.clone() });
+        self.wake();
+        child
+    }
+
+    /// Tells the handles of all spawned processes that these have ended, because their machine has.
+    pub fn end_children(&self, exit: Exit) {
+        let State { spawns, children, .. } = &mut *self.0.state.lock();
+        spawns.clear();
+        children.drain(..).for_each(|child| child.end(Ok(exit)));
+    }
+
+    /// Lets the guest notice that its volumes have changed.
+    pub fn wake(&self) {
+        self.0.task.wake();
+    }
+
+    /// Sends a signal to the guest's first process, or to the main process of each of its containers. It arrives when
+    /// the guest runs next.
     pub fn signal(&self, signal: i32) {
         self.0.state.lock().signals.push((None, signal));
         self.0.task.wake();
@@ -157,6 +184,10 @@ impl Control {
         if self.forget_process(real) {
             kill_and_reap(real);
         }
+    }
+
+    pub(crate) fn take_spawns(&self) -> Vec<Spawn> {
+        mem::take(&mut self.0.state.lock().spawns)
     }
 
     /// Takes the signals that were sent since the last call, and registers `task` to be woken by the next signal.

@@ -10,6 +10,7 @@
 //! This crate depends on no other crate of detcd except `detcd-disk`. Most of its tests are in `tests/daemon/guests`,
 //! because they need a simulator.
 mod command;
+mod container;
 mod control;
 mod host_files;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), allow(dead_code, unused_imports))]
@@ -23,15 +24,16 @@ mod storage;
 mod unsupported;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-pub use self::linux::{Disk, branch, check_host, cpu_features, run};
+pub use self::linux::{Disk, Volume, Volumes, branch, check_host, cpu_features, run};
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-pub use self::unsupported::{Disk, branch, check_host, cpu_features, run};
+pub use self::unsupported::{Disk, Volume, Volumes, branch, check_host, cpu_features, run};
 pub use self::{
     command::{ASSERTIONS, Command, Error, Exit, HOME, Installation, Side, User},
+    container::{Child, Container, Part, ProjectedFile, Projection},
     control::{Control, ProcessInfo, Report},
     host_files::{HostFiles, hash_file, hash_with_mode},
     image::{Account, Image, ImageConfig, cache_folder},
-    machine::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Stream, SystemCall},
+    machine::{Clocks, Datagram, Domains, KeepAlive, Listener, Machine, Output, Payload, Record, Stream, SystemCall},
     options::{Options, Spin},
     storage::{Admission, DataLoss, DiskOp, DiskOpKind, FileSystem, Loss, Storage},
 };

@@ -25,6 +25,11 @@ pub trait Machine {
     /// Returns the name and the address of every machine of the run.
     fn hosts(&self) -> Vec<(String, Ipv4Addr)>;
 
+    fn domains(&self) -> &Domains;
+
+    /// Returns the DNS records of a name that is not among [`Machine::hosts`]. The name is in lowercase.
+    fn records(&self, name: &str) -> Vec<Record>;
+
     fn clocks(&self) -> Clocks;
 
     fn storage(&self) -> &dyn Storage;
@@ -70,6 +75,23 @@ pub trait Machine {
 
     /// Returns a folder once the moment has come at which the guest's processes are to be saved for a debugger.
     fn core_folder(&self) -> Option<PathBuf>;
+}
+
+/// The place of a machine in DNS. The default is a machine without any domain.
+#[derive(Debug, Clone, Default)]
+pub struct Domains {
+    /// The fully qualified name of the machine.
+    pub own_name: Option<String>,
+    /// The search list of `resolv.conf(5)`.
+    pub search: Vec<String>,
+}
+
+/// A DNS record of the type A, SRV or PTR.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Record {
+    Address(Ipv4Addr),
+    Service { port: u16, target: String },
+    Pointer(String),
 }
 
 #[derive(Debug, Clone, Copy)]

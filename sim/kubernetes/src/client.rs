@@ -7,11 +7,16 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::balancer::{Balancer, HOST, Server};
+use crate::{
+    balancer::{Balancer, HOST, Server},
+    json::{name_of, namespace_of},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval at which the stand-ins look for work, and repeat a call that has failed.
+pub const TICK: Duration = Duration::from_millis(100);
 
 type Connection = SendRequest<Full<Bytes>>;
 
@@ -29,12 +34,51 @@ pub struct Call {
     pub method: Method,
     pub path: String,
     /// The body, which for `PATCH` is a JSON merge patch (RFC 7386) or, if it is an array, a JSON patch (RFC 6902).
+    /// A pod gets a strategic merge patch, which keeps the conditions of other writers.
     pub body: Value,
+}
+
+impl Call {
+    pub fn post(path: impl Into<String>, body: Value) -> Call {
+        Call { method: Method::POST, path: path.into(), body }
+    }
+
+    pub fn patch(path: impl Into<String>, body: Value) -> Call {
+        Call { method: Method::PATCH, path: path.into(), body }
+    }
+
+    /// Changes the status of an object of the core group.
+    pub fn status(resource: &str, object: &Value, status: Value) -> Call {
+        Call::patch(path_of(resource, object) + "/status", json!({ "metadata": identity(object), "status": status }))
+    }
+}
+
+/// Returns the path of an object of the core group.
+pub fn path_of(resource: &str, object: &Value) -> String {
+    format!("/api/v1/namespaces/{}/{resource}/{}", namespace_of(object), name_of(object))
+}
+
+/// Returns the metadata for a call. The uid keeps that call from hitting a new object with the same name.
+pub fn identity(object: &Value) -> Value {
+    json!({ "name": name_of(object), "uid": object["metadata"]["uid"] })
 }
 
 impl Client {
     pub fn new(net: ProcessNet, balancer: Balancer) -> Client {
         Client { net, balancer, connection: None, failures: 0 }
+    }
+
+    /// Repeats a call until it has taken effect. Fails if the API server rejects it.
+    pub(crate) async fn insist(&mut self, call: &Call) -> Result<(), String> {
+        loop {
+            match self.call(call).await {
+                Some((status, _)) if status.is_success() || status == StatusCode::CONFLICT => return Ok(()),
+                Some((status, body)) if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+                    return Err(format!("{} is answered with {}", call.path, String::from_utf8_lossy(&body)));
+                }
+                _ => executor::sleep(TICK).await,
+            }
+        }
     }
 
     /// Returns the status and the body of the answer, or `None` if there is no answer.
@@ -74,6 +118,7 @@ async fn connect(net: &ProcessNet, Server { address, .. }: &Server) -> Result<Co
 async fn send(connection: &mut Connection, call: &Call) -> Result<(StatusCode, Bytes), Box<dyn Error>> {
     let kind = match call.method {
         Method::PATCH if call.body.is_array() => "application/json-patch+json",
+        Method::PATCH if call.path.split('/').nth(5) == Some("pods") => "application/strategic-merge-patch+json",
         Method::PATCH => "application/merge-patch+json",
         _ => "application/json",
     };

@@ -3,26 +3,34 @@
 //!
 //! - `launch` has their commands and files.
 //! - `balancer` gives all API servers one address, and `client` calls them.
-//! - `kubelet` lets pods run and end, and binds volume claims.
 //! - `objects` reads what the API server stores, and `requests` reads what programs ask of it.
+//! - `cache` keeps the objects for the stand-ins. These are `scheduler`, `kubelet`, `services` and `cert_manager`.
 //! - `rival` is the other client with which a program's write conflicts.
+//! - `tls` has the cluster's CA, and TLS without random numbers.
 //!
-//! Programs speak plain HTTP, so that the simulator sees each of their calls. Beside each API server, `kubectl proxy`
-//! adds TLS and the credentials. The API server stores JSON, so this crate needs none of the types of Kubernetes.
+//! The calls of programs cross the network as plain HTTP, so that the simulator sees each of them. Beside each API
+//! server, `kubectl proxy` adds TLS. The API server stores JSON, so this crate needs none of the types of Kubernetes.
 mod balancer;
+mod cache;
+mod cert_manager;
 mod client;
-mod kubelet;
-mod launch;
+mod json;
+pub mod kubelet;
+pub mod launch;
 mod objects;
 mod requests;
 mod rival;
+mod scheduler;
+mod services;
+pub mod tls;
 
 pub use self::{
-    balancer::{ADDRESS, Balancer, HOST, Server},
+    balancer::{ADDRESS, Balancer, HOST, SECURE_ADDRESS, Server},
+    cache::Cache,
+    cert_manager::CertManager,
     client::{Client, is_ready},
-    kubelet::{Kubelet, PodTimes},
-    launch::{Binaries, KUBECONFIG, Launch, api_server, client_files, controller_manager, kubectl},
     objects::{Object, revisions_in},
-    requests::read_request,
+    requests::{missing_permission, read_request},
     rival::Rival,
+    services::{Services, domains_of, is_pod_address},
 };

@@ -75,7 +75,14 @@ impl Object {
             return None;
         }
         object.value = value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
-        Some(object)
+        if object.resource() == "customresourcedefinitions" {
+            // The schemas are large, and no controller changes them. One that all versions share is stored apart.
+            for path in ["/spec/versions", "/spec/validation"] {
+                object.value.pointer_mut(path).map(Value::take);
+            }
+        }
+        // With RBAC, the API server creates more than a hundred roles and bindings.
+        object.value["metadata"]["labels"].get("kubernetes.io/bootstrapping").is_none().then_some(object)
     }
 
     pub fn resource(&self) -> &str {
@@ -109,12 +116,6 @@ impl Object {
     /// by its type, as in `status.conditions.Ready`.
     pub fn stable_fields(&self) -> Value {
         let mut value = self.value.clone();
-        if self.resource() == "customresourcedefinitions" {
-            // The schemas are large, and no controller changes them. One that all versions share is stored apart.
-            for path in ["/spec/versions", "/spec/validation"] {
-                value.pointer_mut(path).map(Value::take);
-            }
-        }
         remove_counters(&mut value);
         if let Some(conditions) = value.pointer_mut("/status/conditions").filter(|it| it.is_array()) {
             let all = conditions.as_array().into_iter().flatten();
@@ -122,6 +123,12 @@ impl Object {
         }
         value
     }
+}
+
+/// Returns the `clientConfig` of a CustomResourceDefinition, which is stored in the form of `v1beta1` or of `v1`.
+pub fn conversion_webhook(definition: &Value) -> Option<&Value> {
+    let conversion = &definition["spec"]["conversion"];
+    conversion.get("webhookClientConfig").or(conversion["webhook"].get("clientConfig"))
 }
 
 /// Returns the `resourceVersion` of each object in a part of a watch's body, which is JSON or protobuf. The API server

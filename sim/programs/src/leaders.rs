@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use detcd_history::{Event, Remark};
-use detcd_sim_core::scenario::programs::ProgramOptions;
+use detcd_sim_core::scenario::programs::{ProgramOptions, without_pod};
 use parking_lot::Mutex;
 use regex_lite::Regex;
 
@@ -20,6 +20,7 @@ struct Leadership {
     pattern: Regex,
     /// The names of the program's machines.
     machines: Vec<String>,
+    has_pods: bool,
     leader: Option<String>,
 }
 
@@ -31,7 +32,10 @@ impl Leaders {
     pub(super) fn add(&self, program: &ProgramOptions) {
         let Some(pattern) = program.leader.as_deref().and_then(|pattern| Regex::new(pattern).ok()) else { return };
         let machines = (1..=program.count).map(|number| program.instance(number)).collect();
-        self.all.lock().insert(program.name.clone(), Leadership { pattern, machines, leader: None });
+        self.all.lock().insert(
+            program.name.clone(),
+            Leadership { pattern, machines, has_pods: program.for_image.is_some(), leader: None },
+        );
     }
 
     /// Returns the name of the machine that leads this program.
@@ -40,12 +44,14 @@ impl Leaders {
     }
 
     pub(super) fn read(&self, machine: &str, line: &str) {
-        for Leadership { pattern, machines, leader } in self.all.lock().values_mut() {
+        for Leadership { pattern, machines, has_pods, leader } in self.all.lock().values_mut() {
             let Some(groups) = pattern.captures(line) else { continue };
             let named = groups.iter().skip(1).flatten().next().map_or(machine, |group| group.as_str());
             let hosts = self.hosts.lock();
             let named = hosts.iter().find(|(_, address)| address.to_string() == named).map_or(named, |(name, _)| name);
-            if machines.iter().any(|own| own == named)
+            let pod = (*has_pods && groups.len() > 1).then(|| format!("{}:{named}", machines[0]));
+            let named = pod.as_deref().unwrap_or(named);
+            if machines.iter().any(|own| own == without_pod(named))
                 && leader.replace(named.to_owned()).is_none_or(|old| old != named)
             {
                 self.log.recorder().record(Event::Note { program: named.into(), text: Remark::Leads });

@@ -3,13 +3,13 @@
 //! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
 //! [`calls`] and the [`checks`] with guests.
 //!
-//! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
+//! - `guest/` is a machine with a guest: it starts, ends and restarts the process. `host/` gives it clocks and
 //!   sockets, and `disk.rs` lets faults hit its files. `leaders.rs` tells which machine leads, and
 //!   `startup.rs` which ones are ready.
 //! - `calls/` records the calls of programs and lets faults hit them. `store/` records what the calls change.
 //! - `checks/` judges the programs while they run, and `oracle/` judges them by the history of the run.
 //! - `search/` chooses the faults for a scenario that leaves them to the simulator.
-//! - `kubernetes.rs` starts a control plane.
+//! - `kubernetes/` starts a control plane, and runs its pods.
 //! - `log.rs` records what programs do, and why they end the run.
 //!
 //! `detcd-sim-core` reads the programs of a scenario, and its faults reach them through the traits of
@@ -35,14 +35,14 @@ use std::{
     time::Duration,
 };
 
-use detcd_guest::{Disk, FileSystem, Installation};
+use detcd_guest::{Disk, FileSystem, HostFiles, Installation};
 use detcd_history::NodeNumber;
-use detcd_kubernetes::{Balancer, Rival};
+use detcd_kubernetes::{Balancer, Cache, Services, domains_of, launch};
 use detcd_oracle::checkers::Verdict;
 use detcd_sim_core::{
-    faults::programs::{ProgramCalls, ProgramMachine},
+    faults::programs::{ProgramCalls, ProgramMachine, ProgramMachines},
     monitor::watchdog::Abort,
-    scenario::programs::{KubernetesOptions, PROGRAMS_MAX, Pattern, ProgramList, ProgramOptions, is_host_name},
+    scenario::programs::{PROGRAMS_MAX, Pattern, ProgramList, ProgramOptions, is_host_name},
 };
 use detcd_world::{
     addresses::{client_ip, client_url, node_ip},
@@ -58,9 +58,9 @@ use self::{
     calls::{Caller, Calls, Interceptor},
     checks::{Checks, output::Reader},
     disk::GuestDisk,
-    guest::Setup,
-    host::Hosts,
-    kubernetes::ControlPlane,
+    guest::{Launch, Setup},
+    host::{Hosts, Naming},
+    kubernetes::Images,
     leaders::Leaders,
     startup::Startup,
 };
@@ -99,12 +99,16 @@ struct Shared {
     store: StoreLog,
     interceptor: Interceptor,
     balancer: Balancer,
+    objects: Cache,
+    images: Images,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     guests: Vec<Guest>,
+    /// The same machines, as faults see them.
+    targets: ProgramMachines,
     /// The number of machine addresses that have been allocated.
     machines: u64,
     /// The report row of the comparison, once the run is over.
@@ -124,6 +128,9 @@ pub struct Settings {
     /// Whether a search makes this run to learn its places.
     pub is_survey: bool,
     pub debugging: Debugging,
+    pub has_kubernetes: bool,
+    /// The programs that run in pods.
+    pub in_pods: Vec<ProgramOptions>,
 }
 
 /// Ends all guests and frees their disks when it is dropped, even during a panic.
@@ -140,6 +147,8 @@ impl Programs {
         let programs = Programs(Arc::new(Shared {
             net,
             seed,
+            images: Images::new(settings.in_pods.clone()),
+            objects: Cache::default(),
             settings,
             startup: Startup::new(log.clone()),
             log,
@@ -169,8 +178,8 @@ impl Programs {
     }
 
     /// The machines that run guests, for faults to hit.
-    pub fn machines(&self) -> Vec<Arc<dyn ProgramMachine>> {
-        self.guests().into_iter().map(|guest| Arc::new(guest) as Arc<dyn ProgramMachine>).collect()
+    pub fn machines(&self) -> ProgramMachines {
+        self.0.state.lock().targets.clone()
     }
 
     /// Returns the recorder for the calls of a machine.
@@ -193,7 +202,7 @@ impl Programs {
     pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
         for options in programs {
             self.0.leaders.add(options);
-            for number in 1..=options.count {
+            for number in (1..=options.count).filter(|_| options.for_image.is_none()) {
                 let address = self.next_address().expect("a scenario has no more programs than there are addresses");
                 let guest = self.add(options, number, address, folder);
                 let start_ms = options.start_ms.draw(self.0.seed.child("start of guest", guest.number()));
@@ -209,51 +218,38 @@ impl Programs {
         let stopped = pin!(log.stopped());
         select(select(ready, stopped), pin!(executor::sleep(Duration::from_millis(list.setup_ms)))).await;
         if let Some(obstacle) = startup.obstacle() {
-            log.give_up(format!("the programs were not ready within setup_ms = {}: {obstacle}", list.setup_ms));
+            let why = format!("the programs were not ready within setup_ms = {}: {obstacle}", list.setup_ms);
+            log.give_up(why + &self.hint_at_pods());
         }
+    }
+
+    /// Returns a further line for a failure, if a program has never got to work in a pod.
+    fn hint_at_pods(&self) -> String {
+        self.0.images.untested().map(|why| format!("\n  {why}")).unwrap_or_default()
     }
 
     /// Makes other programs and the faults wait for these programs. Call this before any program starts.
     pub fn expect_ready(&self, list: &ProgramList) {
         list.awaited().for_each(|program| self.0.startup.expect(program));
-    }
-
-    /// Starts a control plane, and keeps the programs that were added so far from starting before it is ready.
-    pub fn start_kubernetes(&self, options: &KubernetesOptions, folder: &Path) {
-        let Shared { net, log, hosts, store, balancer, .. } = &*self.0;
-        let launches = match options.launches(folder) {
-            Ok(launches) => launches,
-            Err(why) => return log.give_up(format!("Kubernetes does not start: {why}")),
-        };
-        let programs = self.guests();
-        hosts.lock().push((detcd_kubernetes::HOST.into(), *detcd_kubernetes::ADDRESS.ip()));
-        self.start_all(&launches, folder);
-        let control_plane = ControlPlane {
-            options: options.clone(),
-            parts: self.guests().split_off(programs.len()),
-            programs,
-            balancer: balancer.clone(),
-            net: net.sockets((*detcd_kubernetes::ADDRESS.ip()).into()),
-            store: store.clone(),
-            startup: self.0.startup.clone(),
-            log: log.clone(),
-        };
-        self.0.interceptor.set_rival(Rival { net: control_plane.net.clone(), balancer: balancer.clone() });
-        control_plane.start();
+        if list.has_setup_steps() {
+            self.0.startup.expect_steps();
+        }
     }
 
     /// Makes the machine for this instance of a program. If that fails, the run ends.
     pub fn add(&self, options: &ProgramOptions, instance: u64, address: IpAddr, folder: &Path) -> Guest {
-        let Shared { net, seed, settings, log, reader, hosts, store, balancer, state, .. } = &*self.0;
+        let Shared { seed, settings, hosts, .. } = &*self.0;
+        let mut options = options.clone();
+        if settings.has_kubernetes && !options.is_infrastructure {
+            options.texts.extend(launch::client_files());
+            options.env.entry("KUBECONFIG".into()).or_insert(launch::KUBECONFIG.into());
+        }
         let name = options.instance(instance);
         let urls: Vec<_> = (1..=settings.members).map(|number| client_url(NodeNumber(number))).collect();
         let command = options.command(instance, address, &urls.join(","), folder);
         let seed = seed.child(&format!("guest {name}"), 0);
         let disk = options.installation(instance, folder).and_then(|installation| {
-            let Settings { wall, file_system, .. } = *settings;
-            let host_files = log.recorder().with(|record| record.host_files.clone());
-            options.candidates(folder).iter().for_each(|path| host_files.add(path));
-            Disk::new(&Installation { wall, file_system, seed: seed.child("disk", 0).0, ..installation }, host_files)
+            Disk::new(&self.complete(installation, seed), self.host_files(&options, folder))
                 .map_err(|error| format!("its files cannot be copied: {error}"))
         });
         let host = (name.clone(), version_4(address));
@@ -263,34 +259,65 @@ impl Programs {
         }
         let aliases = options.aliases.iter().filter(|_| instance == 1);
         hosts.lock().extend(aliases.map(|alias| (alias.clone(), version_4(address))));
-        let mut state = state.lock();
-        let number = state.guests.len() as u64;
+        let setup = self.setup(&options, &name, version_4(address), seed);
+        self.register(setup, command.and_then(|command| Ok((Some(command), disk?))))
+    }
+
+    /// Gives an installation the settings of the run. `seed` is that of its machine.
+    fn complete(&self, installation: Installation, seed: Seed) -> Installation {
+        let Settings { wall, file_system, .. } = self.0.settings;
+        Installation { wall, file_system, seed: seed.child("disk", 0).0, ..installation }
+    }
+
+    /// Adds the files that decide which program runs to those on which the run depends, and returns all of them.
+    fn host_files(&self, options: &ProgramOptions, folder: &Path) -> HostFiles {
+        let host_files = self.0.log.recorder().with(|record| record.host_files.clone());
+        options.candidates(folder).iter().for_each(|path| host_files.add(path));
+        host_files
+    }
+
+    /// Services lead to pods, so only a run with pods has them.
+    fn services(&self) -> Option<Services> {
+        (!self.0.images.is_empty()).then(|| Services(self.0.objects.clone()))
+    }
+
+    /// Describes the machine that is registered next.
+    fn setup(&self, options: &ProgramOptions, name: &str, address: Ipv4Addr, seed: Seed) -> Setup {
+        let Shared { net, settings, log, reader, hosts, store, balancer, state, .. } = &*self.0;
         let caller = Caller {
             program: options.name.as_str().into(),
-            machine: name.as_str().into(),
+            machine: name.into(),
             retries_per_second_max: options.retries_per_second_max,
         };
-        let setup = Setup {
+        let services = self.services();
+        let domains = services.as_ref().map(|_| domains_of("default")).unwrap_or_default();
+        Setup {
             calls: self.calls(caller),
             store: store.clone(),
             balancer: balancer.clone(),
-            disk: GuestDisk::new(name.as_str().into(), log.clone(), settings.is_survey),
+            disk: GuestDisk::new(name.into(), log.clone(), settings.is_survey && options.for_image.is_none()),
             leaders: self.0.leaders.clone(),
             startup: self.0.startup.clone(),
             debugging: settings.debugging.clone(),
             clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
             name: name.into(),
-            number,
-            address: version_4(address),
+            number: state.lock().guests.len() as u64,
+            address,
             hosts: hosts.clone(),
+            naming: Naming { hostname: name.into(), domains, aliases: Vec::new(), services },
             options: options.clone(),
             seed,
             net: net.clone(),
             log: log.clone(),
             reader: reader.clone(),
-        };
-        let guest = Guest::new(setup, command.and_then(|command| Ok((command, disk?))));
+        }
+    }
+
+    fn register(&self, setup: Setup, launch: Launch) -> Guest {
+        let guest = Guest::new(setup, launch);
+        let mut state = self.0.state.lock();
         state.guests.push(guest.clone());
+        state.targets.add(Arc::new(guest.clone()));
         guest
     }
 
@@ -337,6 +364,7 @@ impl Programs {
         let comparison = self.0.settings.comparison.as_ref();
         failure.text.extend(comparison.and_then(|comparison| comparison.first_difference(&self.0.log, &failure.text)));
         failure.text.extend(comparison.and_then(|comparison| comparison.new_errors(&self.0.log)));
+        failure.text += &self.hint_at_pods();
         Some(failure)
     }
 
@@ -359,7 +387,9 @@ impl Programs {
         rows.extend(printed.map(|verdict| (HISTORY, verdict)));
         let exits = self.guests().iter().map(Guest::checked_exits).sum();
         rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
-        if rows.is_empty() {
+        if let Some(why) = self.0.images.untested() {
+            rows.push((PROGRAMS, Verdict::Undecided { why }));
+        } else if rows.is_empty() {
             let why = "no check ran. Let a program print a line such as `@detcd enter NAME` or `@detcd {\"call\":...}`, \
                        give the scenario `[[checks]]` or `[compare]`, or let a program end with on_exit = 'done'";
             rows.push((NO_CHECKS, Verdict::Undecided { why: why.into() }));

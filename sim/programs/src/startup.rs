@@ -8,12 +8,15 @@ use std::{
 };
 
 use detcd_history::{Event, Remark};
-use detcd_sim_core::scenario::programs::{OnExit, ProgramOptions};
+use detcd_sim_core::scenario::programs::{OnExit, ProgramOptions, without_pod};
 use detcd_world::executor::SimTime;
 use parking_lot::Mutex;
 use regex_lite::Regex;
 
 use crate::log::Log;
+
+/// The name under which the steps of Kubernetes are awaited, as if they were a program. No program can have it.
+const STEPS: &str = "run";
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -29,6 +32,8 @@ struct State {
     waiting: Vec<Waker>,
     /// The time at which the last machine has become ready.
     ready_at: Duration,
+    /// The description of the step that has begun last.
+    step: Option<String>,
 }
 
 struct Pending {
@@ -57,6 +62,19 @@ impl Startup {
         }
     }
 
+    /// Makes the first steps of Kubernetes a part of the set-up.
+    pub fn expect_steps(&self) {
+        self.expect(&ProgramOptions { name: STEPS.into(), ..ProgramOptions::new(String::new()) });
+    }
+
+    pub fn step_has_begun(&self, description: String) {
+        self.state.lock().step = Some(description);
+    }
+
+    pub fn steps_are_done(&self) {
+        self.mark_ready(STEPS, |_| true);
+    }
+
     pub fn printed(&self, machine: &str, line: &str) {
         self.mark_ready(machine, |pending| pending.line.as_ref().is_some_and(|pattern| pattern.is_match(line)));
     }
@@ -71,9 +89,10 @@ impl Startup {
     }
 
     fn mark_ready(&self, machine: &str, is_ready: impl FnOnce(&Pending) -> bool) {
-        let State { pending, waiting, ready_at } = &mut *self.state.lock();
-        if pending.get(machine).is_some_and(is_ready) {
-            pending.remove(machine);
+        let State { pending, waiting, ready_at, .. } = &mut *self.state.lock();
+        // A program that runs in pods is ready once any of them is.
+        if pending.get(without_pod(machine)).is_some_and(is_ready) {
+            pending.remove(without_pod(machine));
             *ready_at = SimTime::current().now();
             self.log.recorder().record(Event::Note { program: machine.into(), text: Remark::Ready });
             waiting.drain(..).for_each(Waker::wake);
@@ -101,7 +120,11 @@ impl Startup {
 
     /// Describes a machine that is not ready, although it waits for no other.
     pub fn obstacle(&self) -> Option<String> {
-        let pending = &self.state.lock().pending;
+        let State { pending, step, .. } = &*self.state.lock();
+        if pending.contains_key(STEPS) {
+            let of_step = |step| format!("the last step that has begun is `{step}`");
+            return Some(step.as_ref().map_or("the control plane is not ready".into(), of_step));
+        }
         let waits = |own: &Pending| pending.values().any(|other| own.after.contains(&other.program));
         let (machine, Pending { line, is_job, .. }) = pending.iter().find(|(_, pending)| !waits(pending))?;
         Some(match line {

@@ -138,7 +138,7 @@ async fn simulate(days: u64, seed: Seed, progress: fn(&Sample)) -> Vec<Sample> {
             seed: seed.child("nemesis of day", day),
             operator: Operator::new(cluster.net.host(client_ip(0)), &recorder, election),
             clients: Vec::new(),
-            guests: Vec::new(),
+            guests: Default::default(),
             end: begin + DAY - Duration::from_secs(600),
             expected_outcome: scenario.expect.outcome,
         };

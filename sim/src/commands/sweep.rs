@@ -1,7 +1,7 @@
 //! `sweep`: many seeds of many scenarios, each in a process of its own, so that no run can influence another. The
 //! runs of a search [branch](super::branches) from one simulation.
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Write},
     num::NonZeroUsize,
@@ -10,8 +10,12 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use detcd_engine::report::{RunResult, Summary, program};
+use detcd_engine::{
+    report::{RunResult, Summary, program},
+    runner::run_for_survey,
+};
 use detcd_history::failure::{Failed, Failure};
+use detcd_programs::search;
 use detcd_sim_core::{injected_bugs::BugChoice, scenario::built_in};
 use detcd_world::seed::Seed;
 use indicatif::ProgressBar;
@@ -134,14 +138,19 @@ type Item = (PathBuf, u64);
 
 pub fn main(args: &Args) -> u8 {
     let args = &Args { scenarios: args.scenarios.iter().flat_map(|path| scenarios_of(path)).collect(), ..args.clone() };
-    let mut searches = BTreeSet::new();
+    let mut searches = BTreeMap::new();
     for path in &args.scenarios {
         match load_scenario(path) {
-            Ok(scenario) => searches.extend(scenario.programs.search.map(|_| path.clone())),
+            Ok(scenario) => searches.extend(scenario.programs.search.is_some().then(|| (path.clone(), scenario))),
             Err(code) => return code,
         }
     }
-    sweep(args, searches).unwrap_or_else(usage_error)
+    for (path, scenario) in searches.iter().filter(|_| !args.json) {
+        if let Some(activity) = search::activity(scenario, &run_for_survey) {
+            eprintln!("{}\n{activity}", path.display());
+        }
+    }
+    sweep(args, searches.into_keys().collect()).unwrap_or_else(usage_error)
 }
 
 /// Returns the scenarios in this folder and below it, or the scenarios of this family. Any other path is returned as it

@@ -166,7 +166,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
         seed,
         operator,
         clients: vec![client_ip(OUTSIDE_NUMBER)],
-        guests: Vec::new(),
+        guests: Default::default(),
         calls: None,
         play_trial: trials::play,
         election: election(&scenario),

@@ -218,7 +218,7 @@ fn mistakes_in_faults_and_checks_are_named() {
         ("[search]\non = ['b']".into(), "there is no program \"b\""),
         ("[search]\nskip = ['kil']".into(), "did you mean kill"),
         ("[kubernetes]\nassets = 'nowhere'".into(), "nowhere/kube-apiserver is no program"),
-        ("[kubernetes]\nsteps = [{ at_ms = 1 }]".into(), "expected exactly one of apply, delete and kubectl"),
+        ("[kubernetes]\nsteps = [{ at_ms = 1 }]".into(), "expected exactly one of apply, delete, kubectl and run"),
     ] {
         Scenario::of_steps(&["idle"], &more).run().expect(64, &[error]);
     }

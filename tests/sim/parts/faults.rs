@@ -28,7 +28,11 @@ fn what_a_fault_lists_reads_back_as_the_same_fault() {
             "claim = 'It holds.'\nworld = '{world}'\ncluster = {{ nodes = 3, spares = 1 }}\n\
              faults = [{{ duration_ms = 1, at_ms = [5], keep_quorum = false, {text} }}]\n{outcome}"
         );
-        let text = if world == "full" { text + "\nprograms = [{ name = 'a', command = ['a'] }]" } else { text };
+        let text = if world == "full" {
+            text + "\nkubernetes = {}\nprograms = [{ name = 'a', command = ['a'], for_image = 'a' }]"
+        } else {
+            text
+        };
         let scenario = Scenario::parse("x.toml", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
         scenario.faults[0].fault.clone()
     };
@@ -37,7 +41,8 @@ fn what_a_fault_lists_reads_back_as_the_same_fault() {
     };
     for template in kinds() {
         let kind = template.kind();
-        let on = if template.properties().targets == Targets::Program { ", on = 'a'" } else { "" };
+        let on =
+            if matches!(template.properties().targets, Targets::Program | Targets::Pods) { ", on = 'a'" } else { "" };
         let names: Vec<_> = template.to_toml().into_iter().map(|(name, _)| name).collect();
         let required = REQUIRED_FIELDS.iter().filter(|(name, _)| names.contains(name) && kind != "slow_fsync");
         let required: String = required.map(|(name, value)| format!(", {name} = {value}")).collect();

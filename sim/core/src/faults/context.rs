@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{
     PlayTrial,
-    programs::{ProgramCalls, ProgramMachine},
+    programs::{ProgramCalls, ProgramMachine, ProgramMachines},
 };
 use crate::{
     monitor::{recorder::Recorder, target::Order},
@@ -36,7 +36,7 @@ pub struct Context {
     /// Addresses of clients, for faults on their links.
     pub clients: Vec<IpAddr>,
     /// The machines of the scenario's programs.
-    pub guests: Vec<Arc<dyn ProgramMachine>>,
+    pub guests: ProgramMachines,
     /// The calls of the programs. `None` in a run that cannot have programs.
     pub calls: Option<Arc<dyn ProgramCalls>>,
     pub play_trial: PlayTrial,

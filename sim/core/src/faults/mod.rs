@@ -24,6 +24,7 @@ pub mod context;
 mod corruption;
 mod disk;
 mod effect;
+mod eviction;
 mod fields;
 pub mod health;
 mod membership;
@@ -51,6 +52,7 @@ pub use self::{
     clock::record_drift,
     disk::{DiskFull, FsyncError, IoError, SlowFsync},
     effect::Effect,
+    eviction::Evict,
     fields::FaultFields,
     network::Partition,
     partition::{Cut, Links, Shape},
@@ -71,6 +73,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         repair::kinds(),
         trials::kinds(),
         calls::kinds(),
+        vec![Box::new(Evict)],
     ];
     families.into_iter().flatten().collect()
 }
@@ -161,6 +164,8 @@ pub enum Targets {
     OneSpare,
     /// The calls of a program, on all its machines or on the one that the fault names.
     Program,
+    /// The pods of a program.
+    Pods,
 }
 
 impl Properties {

@@ -349,11 +349,15 @@ impl Injection<'_> {
     fn others_than(&self, own: IpAddr, links: Links) -> Vec<IpAddr> {
         let Context { cluster, clients, guests, .. } = self.context;
         let nodes = cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
-        // Without members, the programs that are servers take their place.
+        let guests = guests.all();
+        let pods = Vec::from_iter(guests.iter().filter(|guest| guest.is_pod()).map(|guest| guest.address()));
+        // Without members, the programs that are servers take their place. For a pod, the other pods do.
         let is_node = |address: &IpAddr| {
-            cluster.nodes.is_empty() && guests.iter().any(|guest| guest.address() == *address && guest.is_server())
+            let is_server = guests.iter().any(|guest| guest.address() == *address && guest.is_server());
+            (cluster.nodes.is_empty() && is_server) || (pods.contains(&own) && pods.contains(address))
         };
-        let others = clients.iter().copied().filter(|it| if is_node(it) { links.nodes() } else { links.clients() });
+        let others = clients.iter().chain(&pods).copied();
+        let others = others.filter(|it| if is_node(it) { links.nodes() } else { links.clients() });
         nodes.chain(others).filter(|other| *other != own).collect()
     }
 

@@ -89,7 +89,8 @@ impl Links {
         let doc = "The fault affects the target's links to members (`nodes`), its links to clients (`clients`), or \
                    both (`all`). Programs count as clients. So if the target is a program, `nodes` means its links to \
                    the cluster, and `clients` means its links to other programs. In a scenario without members, \
-                   `nodes` means the programs that listen on a TCP port, and `clients` means the others.";
+                   `nodes` means the programs that listen on a TCP port, and `clients` means the others. For a pod, \
+                   `nodes` also means the other pods.";
         fields.choice("links", doc, &LINKS, self);
     }
 

@@ -1,5 +1,5 @@
 //! What a fault can do to a user's programs. `detcd-programs` implements these traits.
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_guest::DiskOpKind;
 use detcd_history::Text;
@@ -9,10 +9,24 @@ use detcd_world::{
     executor::dormant,
     seed::Seed,
 };
-use parking_lot::MappedMutexGuard;
+use parking_lot::{MappedMutexGuard, Mutex};
 use regex_lite::Regex;
 
 use crate::monitor::trigger::{FileTrigger, WriteTrigger};
+
+/// The machines of a run's programs. Pods join the list during the run. Clones share their state.
+#[derive(Clone, Default)]
+pub struct ProgramMachines(Arc<Mutex<Vec<Arc<dyn ProgramMachine>>>>);
+
+impl ProgramMachines {
+    pub fn add(&self, machine: Arc<dyn ProgramMachine>) {
+        self.0.lock().push(machine);
+    }
+
+    pub fn all(&self) -> Vec<Arc<dyn ProgramMachine>> {
+        self.0.lock().clone()
+    }
+}
 
 /// A machine that runs a guest. "The process" is the program's first process, with which all its other processes end.
 pub trait ProgramMachine: Send + Sync + 'static {
@@ -29,6 +43,14 @@ pub trait ProgramMachine: Send + Sync + 'static {
 
     /// Whether the machine has listened on a TCP port.
     fn is_server(&self) -> bool;
+
+    fn is_pod(&self) -> bool;
+
+    /// Keeps asking Kubernetes to evict this pod, until [`ProgramMachine::end_eviction`] is called.
+    fn begin_eviction(&self);
+
+    /// Returns whether Kubernetes has accepted the eviction.
+    fn end_eviction(&self) -> bool;
 
     /// Whether the machine leads its program. `None` if the program has no leader now.
     fn leads(&self) -> Option<bool>;

@@ -30,6 +30,9 @@ const MISTAKES_MAX: usize = 100;
 const FOUND_CHARS_MAX: usize = 60;
 const UNKNOWN: &str = "unknown field";
 
+/// In a list of names, a program's name with this ending stands for each of its pods.
+pub(crate) const ANY_POD: &str = ":POD";
+
 /// A number, or a range from which a random number is chosen. Both bounds are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
@@ -376,7 +379,11 @@ impl<'a> Fields<'a> {
         let chosen = |value: &DeValue| {
             let value = value.as_str()?;
             let choice = choices.iter().find(|(name, _)| *name == value).map(|(_, choice)| Ok(*choice));
-            choice.or_else(|| names.iter().find(|name| *name == value).cloned().map(Err))
+            let name = match value.split_once(':') {
+                Some((program, pod)) if !pod.is_empty() && !pod.contains('/') => &format!("{program}{ANY_POD}"),
+                _ => value,
+            };
+            choice.or_else(|| names.iter().any(|other| other == name || other == value).then(|| Err(value.to_owned())))
         };
         let default_name = choices.iter().find(|(_, choice)| *choice == default).map(|(name, _)| Json::from(*name));
         self.read(name, doc, &Form::ChoiceOrName(all.collect()), default_name, false, chosen).unwrap_or(Ok(default))

@@ -29,7 +29,7 @@ use crate::{
     faults::{
         PlayTrial,
         context::{Context, EarlyEnds, Injection, State, change_count},
-        programs::{ProgramCalls, ProgramMachine},
+        programs::{ProgramCalls, ProgramMachines},
     },
     monitor::{recorder::Recorder, target::Order},
     scenario::schedule::{PlannedFault, Schedule, Start},
@@ -99,7 +99,7 @@ pub struct InjectorOptions {
     /// Addresses of clients.
     pub clients: Vec<IpAddr>,
     /// The machines of programs, which faults may name as targets.
-    pub guests: Vec<Arc<dyn ProgramMachine>>,
+    pub guests: ProgramMachines,
     /// The calls of the programs. `None` in a run that cannot have programs.
     pub calls: Option<Arc<dyn ProgramCalls>>,
     pub play_trial: PlayTrial,

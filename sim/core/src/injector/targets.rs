@@ -65,18 +65,18 @@ impl Injector {
         planned: &PlannedFault,
         trigger: &FileTrigger,
         by: &str,
-    ) -> Option<&dyn ProgramMachine> {
+    ) -> Option<Arc<dyn ProgramMachine>> {
         let role = role_in(planned, by);
-        let reaches = async |guest| {
+        let reaches = async |guest: Arc<dyn ProgramMachine>| {
             loop {
-                ProgramMachine::disk(guest).wait_for(trigger.clone()).await.ok()?;
-                if has_role(guest, role) {
+                guest.disk().wait_for(trigger.clone()).await.ok()?;
+                if has_role(&*guest, role) {
                     return Some(guest);
                 }
             }
         };
-        let machines = self.context.guests.iter().filter(|guest| guest.is_called(by));
-        let waits: Vec<_> = machines.map(|guest| Box::pin(reaches(&**guest))).collect();
+        let machines = self.context.guests.all().into_iter().filter(|guest| guest.is_called(by));
+        let waits: Vec<_> = machines.map(|guest| Box::pin(reaches(guest))).collect();
         if waits.is_empty() { None } else { select_all(waits).await.0 }
     }
 
@@ -84,7 +84,7 @@ impl Injector {
     pub(super) fn why_never_cued(&self, planned: &PlannedFault, cue: &Cue) -> String {
         let never = format!("the event that it waits for never happened ({cue})");
         let Cue::File { trigger, by } = cue else { return never };
-        let machines = || self.context.guests.iter().filter(|guest| guest.is_called(by));
+        let machines = || self.context.guests.all().into_iter().filter(|guest| guest.is_called(by));
         let needs_leader = matches!(role_in(planned, by), Role::Leader | Role::Follower);
         if needs_leader && machines().all(|guest| guest.leads().is_none()) {
             return no_target(planned);
@@ -120,7 +120,7 @@ impl Injector {
         if planned.properties().targets == Targets::Program {
             return Chosen { calls_of: Some(program.to_owned()), ..Chosen::default() };
         }
-        let mut guests = self.context.guests.clone();
+        let mut guests = self.context.guests.all();
         guests.retain(|guest| guest.is_called(program) && guest.works() && has_role(&**guest, role));
         let has_process =
             |guest: &Arc<dyn ProgramMachine>| planned.fault.process().is_some_and(|it| !guest.processes(it).is_empty());

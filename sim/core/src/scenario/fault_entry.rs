@@ -1,10 +1,11 @@
 //! One entry of a scenario's `faults`: a fault that is injected again and again.
 use detcd_history::NodeNumber;
 
+use super::programs::without_pod;
 use super::{Cluster, Cue, DAY_MS, World};
 use crate::{
     faults::{self, Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
-    fields::{Fields, Span},
+    fields::{ANY_POD, Fields, Span},
     monitor::target::{NODES_MAX, Order, Role, TARGETS, Target, numbers},
 };
 
@@ -91,6 +92,9 @@ impl FaultEntry {
                           injected. Set this to false to take the quorum away on purpose.";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         match &program {
+            _ if fault.properties().targets == Targets::Pods && !program.iter().any(|it| has_pods(it, programs)) => {
+                fields.wrong("on", "this fault hits a pod; expected the name of a program with `for_image`");
+            }
             Some(program) => check_hits_programs(fields, &*fault, program),
             None if cluster.nodes == 0 => {} // `read_target` has reported this.
             None if fault.process().is_some() => {
@@ -221,6 +225,7 @@ fn read_target(
              that add a member accept this target, and for them it is the default.\n\
              - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
              a particular machine. A fault that hits calls applies to all machines of the program.\n\
+             - `db:shop-0` names the pod `shop-0` of a program `db` with `for_image`.\n\
              - `worker/all` is every machine of that program at the same time. `worker/leader` and `worker/follower` \
              need the program's field `leader`. In a scenario without members in which only one program has that \
              field, `leader` and `follower` mean the same.";
@@ -266,6 +271,10 @@ fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cl
         Target::All if targets == Targets::OneNode => fields.wrong("on", "expected one node"),
         _ => {}
     }
+}
+
+fn has_pods(target: &str, programs: &[String]) -> bool {
+    programs.contains(&format!("{}{ANY_POD}", without_pod(Role::split(target).0)))
 }
 
 fn check_hits_programs(fields: &Fields, fault: &dyn Fault, program: &str) {

@@ -13,7 +13,7 @@ use detcd_programs::{
 use detcd_sim_core::{
     injector::FaultStats,
     run::{Ops, Run},
-    scenario::programs::MANAGER,
+    scenario::programs::{MANAGER, program_of},
 };
 
 use super::{
@@ -92,7 +92,7 @@ fn write_changes(out: &mut String, plan: &Plan, run: &Run) -> std::fmt::Result {
     }
     let changes = run.history.iter().filter_map(|stamped| match &stamped.event {
         Event::Changed { change, .. } if !change.is_volatile => {
-            machines.contains_key(&*change.writer.as_ref()?.0).then_some((change.kind, stamped.at))
+            program_of(&machines, &change.writer.as_ref()?.0).and(Some((change.kind, stamped.at)))
         }
         _ => None,
     });

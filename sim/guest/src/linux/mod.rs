@@ -27,19 +27,26 @@ use std::{future::poll_fn, rc::Rc};
 
 use futures::{FutureExt, future::LocalBoxFuture};
 
-pub use self::{branch::branch, code::cpu::features as cpu_features, fs::Disk, tracee::check_host};
+pub use self::{
+    branch::branch,
+    code::cpu::features as cpu_features,
+    fs::{Disk, Volume, Volumes},
+    tracee::check_host,
+};
 use self::{kernel::Kernel, scheduler::Scheduler};
 use crate::{Command, Control, Error, Exit, Machine, Options};
 
 /// Runs a program until its first process ends. As in a container, all other processes are then killed. They are also
 /// killed if this future is dropped, or if its thread ends in any way.
 ///
+/// A machine without a command runs only what [`Control::spawn`] starts, and never ends by itself.
+///
 /// The calling thread stays on its core from now on, and the guest shares that core, because they take turns.
 ///
 /// # Errors
 /// Fails if the program does not start, or if the host cannot go on running it.
 pub fn run(
-    command: &Command,
+    command: Option<&Command>,
     disk: Disk,
     machine: Rc<dyn Machine>,
     control: Control,

@@ -151,6 +151,13 @@ pub enum ProgramEvent {
         /// The revision of the key's latest change.
         current: i64,
     },
+    /// Kubernetes has refused a call, because no RBAC rule allows it.
+    Denied {
+        /// The description of the call.
+        request: Text,
+        /// The API server's words for what is missing, such as `delete resource "pods" in API group ""`.
+        permission: Text,
+    },
 }
 
 impl ProgramEvent {
@@ -180,6 +187,7 @@ impl ProgramEvent {
             ProgramEvent::Operation { .. } => "operation",
             ProgramEvent::Failed { .. } => "program_failed",
             ProgramEvent::Unaware { .. } => "unaware",
+            ProgramEvent::Denied { .. } => "denied",
         }
     }
 }

@@ -209,6 +209,7 @@ fn program_event(event: &ProgramEvent) -> String {
         ProgramEvent::Watching { key } => format!("watches {}", watched_key(key)),
         ProgramEvent::WatchBehind { key } => format!("falls behind in its watch of {}", watched_key(key)),
         ProgramEvent::Unaware { number, key, seen, current } => unaware(*number, key, *seen, *current),
+        ProgramEvent::Denied { permission, .. } => format!("lacks the permission to {permission}"),
         ProgramEvent::WatchEnded { key, .. } => format!("no longer watches {}", watched_key(key)),
         ProgramEvent::LeaseExpired { lease } => format!("loses its lease {lease:x}, which has expired"),
         ProgramEvent::Asserted { assertion, is_satisfied } => {

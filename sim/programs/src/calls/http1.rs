@@ -34,6 +34,10 @@ pub struct Http1 {
     open: Option<(u64, Access, Option<KeyCall>)>,
     /// The key of the watch whose events the server is sending.
     watch: Option<Text>,
+    /// The description of the last request.
+    description: Text,
+    /// The bytes of an answer with the status 403, until they have named a missing permission.
+    refusal: Option<Vec<u8>>,
 }
 
 #[derive(PartialEq)]
@@ -46,7 +50,17 @@ struct Request {
 
 impl Http1 {
     pub fn new(calls: Calls, peer: Text, api: Api) -> Http1 {
-        Http1 { calls, peer, api, request: Vec::new(), answer: Vec::new(), open: None, watch: None }
+        Http1 {
+            calls,
+            peer,
+            api,
+            request: Vec::new(),
+            answer: Vec::new(),
+            open: None,
+            watch: None,
+            description: "".into(),
+            refusal: None,
+        }
     }
 
     pub fn sends(&mut self, bytes: &[u8]) -> Item {
@@ -59,6 +73,8 @@ impl Http1 {
             return item(bytes, Cargo::Other, Vec::new());
         };
         let number = self.calls.next_number();
+        self.description = request.clone();
+        self.refusal = None;
         let key_call = KeyCall::new(number, &request, &access).map(|call| {
             let has_object = self.api == Api::Kubernetes && matches!(call.verb, Verb::Write | Verb::Delete);
             KeyCall { object: has_object.then_some(target), ..call }
@@ -81,7 +97,20 @@ impl Http1 {
             return Vec::new();
         }
         let bytes = std::mem::take(&mut self.answer);
-        self.cut(&bytes)
+        let mut items = self.cut(&bytes);
+        items[0].events.extend(self.denial(&bytes));
+        items
+    }
+
+    fn denial(&mut self, bytes: &[u8]) -> Option<ProgramEvent> {
+        if self.api == Api::Kubernetes && status_line(bytes).is_some_and(|status| status.starts_with("403")) {
+            self.refusal = Some(Vec::new());
+        }
+        let refusal = self.refusal.as_mut()?;
+        refusal.extend_from_slice(bytes);
+        let permission = shorten(&detcd_kubernetes::missing_permission(refusal)?);
+        self.refusal = None;
+        Some(ProgramEvent::Denied { request: self.description.clone(), permission })
     }
 
     fn cut(&mut self, bytes: &[u8]) -> Vec<Item> {

@@ -44,7 +44,7 @@ impl Guest {
     }
 
     /// Applies a change to the disk, if the machine has one yet. An error of the host makes the run undecided.
-    fn change_files<T: Default>(&self, change: impl FnOnce(&Disk) -> io::Result<T>) -> T {
+    pub(super) fn change_files<T: Default>(&self, change: impl FnOnce(&Disk) -> io::Result<T>) -> T {
         let Some(Ok((_, disk))) = self.0.state.lock().launch.clone() else { return T::default() };
         change(&disk).unwrap_or_else(|error| {
             self.0.setup.log.give_up(format!("the files of {} cannot be changed: {error}", self.name()));

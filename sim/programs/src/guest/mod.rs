@@ -1,17 +1,19 @@
 //! A machine that runs a guest. It restarts the program as needed after faults, and after the program exits by itself.
 //! "The process" here means the program's first process. When that process ends, all of the program's other processes
-//! end too.
+//! end too. The machine of a pod has no such process, and `pod` runs its containers.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
 pub mod cache;
 mod debugging;
+mod faults;
 mod files;
+mod pod;
 mod processes;
 
 use std::{
     collections::BTreeMap,
     future::poll_fn,
-    net::{IpAddr, Ipv4Addr},
+    net::Ipv4Addr,
     pin::pin,
     rc::Rc,
     sync::{
@@ -23,31 +25,26 @@ use std::{
 
 use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
 use detcd_history::{Ending, ProgramEvent, Text};
-use detcd_kubernetes::Balancer;
+use detcd_kubernetes::{Balancer, kubelet::UNKNOWN_EXIT_CODE};
 use detcd_sim_core::{
-    faults::{
-        Zeros,
-        programs::{Paused, ProgramDisk, ProgramMachine, ProgramProcess},
-    },
+    faults::programs::ProgramMachine,
     monitor::watchdog::{self, AbortKind},
     scenario::programs::{OnExit, ProgramOptions},
 };
 use detcd_world::{
     clock::SimClock,
-    disk::Paths,
     executor::{self, Process, SimTime},
     net::SimNet,
     seed::Seed,
 };
 use parking_lot::Mutex;
-use regex_lite::Regex;
 
 pub use self::debugging::{Cores, Debugging};
 use super::{
     calls::Calls,
     checks::output::{Line, Reader, is_operation, is_panic},
     disk::GuestDisk,
-    host::{Host, Hosts},
+    host::{Host, Hosts, Naming},
     leaders::Leaders,
     log::Log,
     startup::Startup,
@@ -57,7 +54,7 @@ use super::{
 /// The time that a program gets to print the rest of a panic after its first line.
 const PANIC_TIME: Duration = Duration::from_millis(10);
 /// A process that has run for this long has got past its start.
-const START_TIME: Duration = Duration::from_secs(1);
+pub const START_TIME: Duration = Duration::from_secs(1);
 /// The number of output lines that are shown to explain a panic or an exit.
 const LINES_SHOWN: usize = 12;
 /// The output of a machine is no longer recorded once it takes this much of the simulator's memory.
@@ -76,6 +73,7 @@ pub struct Setup {
     pub address: Ipv4Addr,
     pub options: ProgramOptions,
     pub hosts: Hosts,
+    pub naming: Naming,
     pub clock: SimClock,
     pub seed: Seed,
     pub net: SimNet,
@@ -90,8 +88,8 @@ pub struct Setup {
     pub debugging: Debugging,
 }
 
-/// The command and the disk with which a guest starts, or the reason why it cannot start.
-type Launch = Result<(Command, Disk), String>;
+/// The command and the disk with which a guest starts, or the reason why it cannot start. A pod has no command.
+pub type Launch = Result<(Option<Command>, Disk), String>;
 
 struct Shared {
     setup: Setup,
@@ -117,6 +115,12 @@ struct State {
     checked_exits: u64,
     /// Whether any process has run for [`START_TIME`].
     has_lasted: bool,
+    /// The last lines of the last process that has ended by itself.
+    last_words: Vec<String>,
+    power_losses: u64,
+    /// The number of faults that ask for the eviction of this pod.
+    evictions: u32,
+    is_evicted: bool,
 }
 
 struct Running {
@@ -131,6 +135,8 @@ struct Running {
     /// The last lines that the process printed, or the first lines of its panic.
     lines: Vec<String>,
     has_panicked: bool,
+    /// Whether the program runs. In a pod, it does only while the main container does.
+    has_program: bool,
 }
 
 impl State {
@@ -195,6 +201,12 @@ impl Guest {
         restarts && starts >= STARTS_MIN && checked_exits == 0 && !has_lasted
     }
 
+    /// If the program has always exited at once, returns what it has printed last.
+    pub(super) fn last_words_of_failed_start(&self) -> Option<String> {
+        let state = self.0.state.lock();
+        (!state.has_lasted && !state.last_words.is_empty()).then(|| quote(&state.last_words))
+    }
+
     pub(super) fn start_at(&self, at: Duration) {
         self.hold();
         let guest = self.clone();
@@ -236,11 +248,14 @@ impl Guest {
             is_stopping: false,
             lines: Vec::new(),
             has_panicked: false,
+            has_program: !self.is_pod(),
         });
-        log.record(name, ProgramEvent::Started);
+        if !self.is_pod() {
+            log.record(name, ProgramEvent::Started);
+        }
     }
 
-    async fn run(self, command: Command, disk: Disk, control: Control, start: u64) {
+    async fn run(self, command: Option<Command>, disk: Disk, control: Control, start: u64) {
         let Setup { name, number, address, hosts, clock, seed, net, log, calls, balancer, options, .. } = &self.0.setup;
         let debugging = &self.0.setup.debugging;
         let cores = debugging.cores_of(name).filter(|cores| SimTime::current().now() <= cores.at);
@@ -255,6 +270,7 @@ impl Guest {
             is_server: self.0.is_server.clone(),
             startup: self.0.setup.startup.clone(),
             hosts: hosts.clone(),
+            naming: self.0.setup.naming.clone(),
             calls: calls.clone(),
             balancer: balancer.clone(),
             start,
@@ -267,7 +283,7 @@ impl Guest {
         let ending = {
             watchdog::add_guest(name, control.clone(), options.memory_mib);
             let options = debugging.options(name, options, seed.child("start", start));
-            let mut running = pin!(detcd_guest::run(&command, disk, Rc::new(host), control, options));
+            let mut running = pin!(detcd_guest::run(command.as_ref(), disk, Rc::new(host), control, options));
             poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
         };
         self.ended(ending);
@@ -336,7 +352,7 @@ impl Guest {
     }
 
     fn fail(&self, why: String, running: &Running) {
-        let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
+        let lines = quote(&running.lines);
         let crash = running.control.crash().map(|crash| format!("\n{crash}")).unwrap_or_default();
         self.0.setup.log.blame(AbortKind::Program, self.name(), why + &lines + &crash);
     }
@@ -361,11 +377,8 @@ impl Guest {
             }
         };
         net.kill(self.address());
-        let how = match exit {
-            Exit::Code(0) => Ending::Succeeded,
-            _ => Ending::Failed { status: exit.to_string().into() },
-        };
-        let Some(running) = self.end_process(how) else { return };
+        let Some(running) = self.end_process(ending_of(exit)) else { return };
+        self.0.state.lock().last_words.clone_from(&running.lines);
         if running.is_stopping && matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGTERM)) {
             return;
         }
@@ -401,7 +414,16 @@ impl Guest {
         self.0.state.lock().note_lifetime();
         let running = self.0.state.lock().running.take()?;
         running.process.kill();
-        log.record(name, ProgramEvent::Ended { how });
+        let has_lost_power = how == Ending::LostPower;
+        self.0.state.lock().power_losses += u64::from(has_lost_power);
+        running.control.end_children(if has_lost_power {
+            Exit::Code(UNKNOWN_EXIT_CODE)
+        } else {
+            Exit::Signal(libc::SIGKILL)
+        });
+        if running.has_program {
+            log.record(name, ProgramEvent::Ended { how });
+        }
         reader.ended(name);
         self.report_panic(&running);
         Some(running)
@@ -446,92 +468,10 @@ impl Guest {
     }
 }
 
-impl ProgramMachine for Guest {
-    fn name(&self) -> &str {
-        &self.0.setup.name
-    }
+fn ending_of(exit: Exit) -> Ending {
+    if exit == Exit::Code(0) { Ending::Succeeded } else { Ending::Failed { status: exit.to_string().into() } }
+}
 
-    fn is_called(&self, name: &str) -> bool {
-        self.name() == name || self.0.setup.options.name == name
-    }
-
-    fn address(&self) -> IpAddr {
-        self.0.setup.address.into()
-    }
-
-    fn clock(&self) -> &SimClock {
-        &self.0.setup.clock
-    }
-
-    fn disk(&self) -> &dyn ProgramDisk {
-        &self.0.setup.disk
-    }
-
-    fn is_server(&self) -> bool {
-        self.0.is_server.load(Relaxed)
-    }
-
-    fn leads(&self) -> Option<bool> {
-        let Setup { leaders, options, .. } = &self.0.setup;
-        leaders.of(&options.name).map(|leader| leader == self.name())
-    }
-
-    fn works(&self) -> bool {
-        self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
-    }
-
-    fn processes(&self, pattern: &Regex) -> Vec<Box<dyn ProgramProcess>> {
-        processes::matching(self, pattern)
-    }
-
-    fn hold(&self) {
-        self.0.state.lock().holds += 1;
-    }
-
-    fn release(&self) {
-        self.0.state.lock().holds -= 1;
-        self.start_unless_done();
-    }
-
-    fn kill(&self) -> bool {
-        self.0.setup.net.kill(self.address());
-        self.end_process(Ending::Killed).is_some()
-    }
-
-    fn ask_to_stop(&self) {
-        if let Some(running) = &mut self.0.state.lock().running {
-            running.is_stopping = true;
-            running.control.signal(libc::SIGTERM);
-        }
-    }
-
-    fn power_off(&self, torn: Option<Seed>) -> bool {
-        match torn {
-            Some(seed) => self.lose_power(&mut seed.rng()),
-            None => self.lose_power(&mut Zeros),
-        }
-    }
-
-    fn flip_bits(&self, paths: &Paths, sectors: u64, seed: Seed) -> u64 {
-        self.rot(paths, sectors, &mut seed.rng())
-    }
-
-    fn pause(&self) -> Option<Paused> {
-        let mut state = self.0.state.lock();
-        let running = state.running.as_mut()?;
-        running.pauses += 1;
-        running.process.pause();
-        Some(Paused { start: state.starts })
-    }
-
-    fn resume(&self, Paused { start }: Paused) -> bool {
-        let mut state = self.0.state.lock();
-        let is_same = state.starts == start;
-        let Some(running) = state.running.as_mut().filter(|_| is_same) else { return false };
-        running.pauses -= 1;
-        if running.pauses == 0 {
-            running.process.resume();
-        }
-        true
-    }
+fn quote(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("\n  | {line}")).collect()
 }

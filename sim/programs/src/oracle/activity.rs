@@ -6,7 +6,7 @@ use std::{
 };
 
 use detcd_history::{Change, ChangeKind, Event, Stamped};
-use detcd_sim_core::scenario::programs::{MANAGER, Machines, ProgramList};
+use detcd_sim_core::scenario::programs::{MANAGER, Machines, ProgramList, program_of};
 use serde::{Deserialize, Serialize};
 
 use super::errors;
@@ -42,12 +42,14 @@ impl Activity {
         });
         let changes: Vec<_> = changes.collect();
         // The only recorded calls from the control plane are those of the steps and the controller manager.
-        let is_of_step = |change: &&&Change| writer(change).is_some_and(|machine| !tested.contains_key(machine));
+        let is_of_step =
+            |change: &&&Change| writer(change).is_some_and(|machine| program_of(&tested, machine).is_none());
         let applied: BTreeSet<_> = changes.iter().filter(is_of_step).map(|change| &change.key).collect();
         let mut activity =
             Activity { errors: errors::lines(&errors::printed(history, &machines)), ..Activity::default() };
         for program in searched.iter().filter(|_| !changes.is_empty()) {
-            let is_own = |change: &&Change| writer(change).and_then(|machine| machines.get(machine)) == Some(program);
+            let is_own =
+                |change: &&Change| writer(change).and_then(|machine| program_of(&machines, machine)) == Some(program);
             let own: Vec<_> = changes.iter().copied().filter(is_own).collect();
             activity.has_own_keys |= own.iter().any(|change| !applied.contains(&change.key));
             activity.lines.extend(describe_writes(program, &own));
@@ -93,15 +95,18 @@ fn describe_writes(program: &str, changes: &[&Change]) -> Vec<String> {
     lines.collect()
 }
 
-/// Describes the last version of an object that a step has applied. Definitions of resources are left out.
+/// Describes the last version of an object that a step has applied. Definitions of resources are left out, and so are
+/// the built-in objects without a status.
 fn describe_end(change: &Change) -> Option<String> {
     let status = change.fields.iter().filter(|(field, _)| field.starts_with("status."));
     let status = status.map(|(field, value)| {
         format!("{field} = {}", value.chars().take(VALUE_CHARS_MAX).collect::<String>().escape_debug())
     });
+    let is_custom = change.key.split('/').next().is_some_and(|resource| resource.contains('.'));
     let end = match Vec::from_iter(status) {
         _ if change.key.starts_with("customresourcedefinitions/") => return None,
         _ if change.kind == ChangeKind::Deleted => "is gone at the end".into(),
+        status if status.is_empty() && !is_custom => return None,
         status if status.is_empty() => "ends without a status".into(),
         status => format!("ends with {}", list(status)),
     };

@@ -1,9 +1,9 @@
-//! Finds the errors among the lines that programs print.
+//! Finds the errors among the lines that programs print, and the permissions that they lack.
 use std::collections::BTreeMap;
 
 use detcd_history::{Event, ProgramEvent, Stamped, family_of, without_random_words};
 use detcd_oracle::describe;
-use detcd_sim_core::scenario::programs::Machines;
+use detcd_sim_core::scenario::programs::{Machines, program_of};
 
 use super::MARK;
 
@@ -26,8 +26,10 @@ pub struct PrintedError<'a> {
 pub fn printed<'a>(history: &'a [Stamped], machines: &Machines) -> Vec<PrintedError<'a>> {
     let mut errors: BTreeMap<String, PrintedError> = BTreeMap::new();
     for stamped in history {
-        let Event::Program { program, what: ProgramEvent::Printed { line } } = &stamped.event else { continue };
-        if machines.contains_key(&**program) && errors.len() < KEPT && is_error(line) {
+        let Event::Program { program, what } = &stamped.event else { continue };
+        let (ProgramEvent::Printed { line } | ProgramEvent::Denied { permission: line, .. }) = what else { continue };
+        let is_denial = matches!(what, ProgramEvent::Denied { .. });
+        if program_of(machines, program).is_some() && errors.len() < KEPT && (is_denial || is_error(line)) {
             let pattern = family_of(&without_random_words(line));
             errors.entry(pattern.clone()).or_insert(PrintedError { pattern, first: stamped, count: 0 }).count += 1;
         }

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{Event, ProgramEvent, Stamped};
 use detcd_oracle::describe;
-use detcd_sim_core::scenario::programs::Machines;
+use detcd_sim_core::scenario::programs::{Machines, program_of};
 use serde::{Deserialize, Serialize};
 
 /// A fault that the programs have met.
@@ -24,7 +24,9 @@ pub struct Met {
 /// their calls cannot be seen, so then anything that any program does later counts.
 pub fn met(history: &[Stamped], machines: &Machines, aftermath_ns: u64, calls_store: bool) -> Vec<Met> {
     let acts = history.iter().filter_map(|stamped| match &stamped.event {
-        Event::Program { program, what } if machines.contains_key(&**program) => Some((stamped, &**program, what)),
+        Event::Program { program, what } if program_of(machines, program).is_some() => {
+            Some((stamped, &**program, what))
+        }
         _ => None,
     });
     let acts: Vec<_> = acts.collect();

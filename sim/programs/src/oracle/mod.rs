@@ -29,7 +29,7 @@ pub use self::{
     met::{Met, met},
     operations::{HISTORY, check_printed_history, printed_history},
     outcome::Outcome,
-    places::{CallPlace, Places, ProgramPlaces, WatchPlace},
+    places::{CallPlace, Places, PodPlace, ProgramPlaces, WatchPlace},
     reference::{Difference, Reference},
 };
 

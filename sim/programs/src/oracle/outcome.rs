@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use detcd_history::{
     Change, ChangeKind, Event, Fields, Phase, ProgramEvent, Stamped, Text, family_of, without_random_words,
 };
-use detcd_sim_core::scenario::programs::Machines;
+use detcd_oracle::describe;
+use detcd_sim_core::scenario::programs::{Machines, program_of, without_pod};
 use serde::{Deserialize, Serialize};
 
 use super::errors;
@@ -35,6 +36,8 @@ pub(super) struct KeyHistory {
     pub creations: Vec<u64>,
     pub deletions: Vec<u64>,
     pub is_leased: bool,
+    /// Whether the key is a pod that a fault has hit.
+    pub is_hit: bool,
     /// The machine that has last written one of the keys.
     pub writer: Option<String>,
     /// For each field, its sorted values in the keys that exist at the end.
@@ -60,6 +63,10 @@ pub(super) struct Work {
     pub late_watches: BTreeSet<String>,
     /// The watches that have been opened since the program's last restart. `None` if it has not restarted.
     pub watches_since_restart: Option<BTreeSet<String>>,
+    /// The descriptions of the calls of the program's pods, without their random words.
+    pub requests: BTreeSet<String>,
+    /// The time and the missing permission of each of these calls that RBAC has refused.
+    pub denials: BTreeMap<String, (u64, String)>,
 }
 
 /// Counts how often something happens in each half of the late phase.
@@ -101,6 +108,8 @@ struct Reader<'a> {
     /// The number of open watches, by program and key.
     watches: BTreeMap<(&'a String, String), u64>,
     started: BTreeSet<&'a Text>,
+    /// The programs of which a fault has hit a pod. Another pod may take its place.
+    with_hit_pods: BTreeSet<&'a str>,
 }
 
 impl Outcome {
@@ -151,14 +160,41 @@ impl<'a> Reader<'a> {
         match event {
             Event::Changed { change, .. } if !change.is_volatile => self.changed(at.0, change, half),
             Event::Program { program: machine, what } => {
-                if let Some(program) = machines.get(&**machine) {
-                    if *what == ProgramEvent::Started && !self.started.insert(machine) {
+                if let Some(program) = program_of(machines, machine) {
+                    let is_replacement = self.with_hit_pods.contains(program.as_str());
+                    if *what == ProgramEvent::Started && (!self.started.insert(machine) || is_replacement) {
                         self.outcome.has_restarts = true;
                         let work = self.outcome.programs.entry(program.clone()).or_default();
                         work.watches_since_restart = Some(BTreeSet::new());
                     }
                     self.acted(program, what, half);
+                    if without_pod(machine) != &**machine {
+                        self.pod_acted(at.0, program, what);
+                    }
                 }
+            }
+            Event::Fault { fault, on: true, .. } => describe::targets_of_fault(fault).for_each(|it| self.hit(it)),
+            _ => {}
+        }
+    }
+
+    fn hit(&mut self, machine: &'a str) {
+        let Some((program, pod)) = machine.split_once(':') else { return };
+        self.with_hit_pods.insert(program);
+        for change in self.live.values() {
+            let place = change.key.strip_prefix("pods/").and_then(|rest| rest.split_once('/'));
+            if place.is_some_and(|(namespace, name)| pod == name || pod == format!("{name}.{namespace}")) {
+                self.outcome.keys.entry(change.name.to_string()).or_default().is_hit = true;
+            }
+        }
+    }
+
+    fn pod_acted(&mut self, at: u64, program: &str, what: &ProgramEvent) {
+        let work = self.outcome.programs.get_mut(program).expect("the program has acted");
+        match what {
+            ProgramEvent::Call { request, .. } => drop(work.requests.insert(without_random_words(request))),
+            ProgramEvent::Denied { request, permission } => {
+                work.denials.entry(without_random_words(request)).or_insert((at, permission.to_string()));
             }
             _ => {}
         }

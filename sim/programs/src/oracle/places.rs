@@ -1,10 +1,13 @@
-//! Lists the places at which a fault can hit a program: its reads, writes, watches, leases and files.
+//! Lists the places at which a fault can hit a program: its reads, writes, watches, leases, files and pods.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_history::{
     Access, Change, ChangeKind, Event, ProgramEvent, Remark, Stamped, Text, family_of, without_random_words,
 };
-use detcd_sim_core::{monitor::trigger::Verb, scenario::programs::Machines};
+use detcd_sim_core::{
+    monitor::trigger::Verb,
+    scenario::programs::{Machines, program_of, without_pod},
+};
 use serde::{Deserialize, Serialize};
 
 use super::FilePlace;
@@ -30,6 +33,16 @@ pub struct ProgramPlaces {
     pub files: Vec<FilePlace>,
     /// The time at which the program first listens on a port. `None` if it is no server.
     pub listening_ms: Option<u64>,
+    pub pods: Vec<PodPlace>,
+}
+
+/// One start of a pod's main container.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PodPlace {
+    /// The name of the pod's machine. If that is random, it is the name of the program.
+    pub target: String,
+    pub started_ms: u64,
+    pub ended_ms: Option<u64>,
 }
 
 /// The `count`th call of the program with this verb and a key that begins with `key`.
@@ -78,16 +91,12 @@ impl Places {
         let mut volatile = BTreeSet::new();
         let ready = history.iter().rfind(|it| matches!(it.event, Event::Note { text: Remark::Ready, .. }));
         let begin = ready.map_or(0, |ready| ready.at.0);
-        let is_past = |it: &Stamped| {
-            it.at.0 < begin
-                && matches!(it.event, Event::Changed { .. } | Event::Program { what: ProgramEvent::FileOp { .. }, .. })
-        };
-        let events = history.iter().filter(|stamped| !is_past(stamped));
+        let events = history.iter().filter(|stamped| stamped.at.0 >= begin || !is_counted(&stamped.event));
         let events = events.map(|stamped| (stamped.at.0.saturating_sub(begin) / 1_000_000, &stamped.event));
         for (at_ms, event) in events.take_while(|(at_ms, _)| *at_ms < until_ms) {
             match event {
                 Event::Program { program: machine, what } => {
-                    if let Some(program) = machines.get(&**machine) {
+                    if let Some(program) = program_of(machines, machine) {
                         all.entry(program).or_default().acted(at_ms, machine, what);
                     }
                 }
@@ -115,10 +124,23 @@ impl Places {
                 true
             });
             own.files.retain(|own| other.files.iter().any(|it| it.is(own.operation, &own.path)));
+            for pod in own.pods.iter_mut().filter(|own| other.pods.iter().all(|it| it.target != own.target)) {
+                pod.target.clone_from(program);
+            }
             // Watches are opened side by side, so their order is luck, too.
             own.watches.sort_by(|one, next| one.key.cmp(&next.key));
             true
         });
+    }
+}
+
+/// Whether a trigger counts this event. It does so only from the end of the set-up on.
+fn is_counted(event: &Event) -> bool {
+    match event {
+        Event::Program { what: ProgramEvent::Call { access, .. }, .. } => {
+            matches!(access, Access::Read(_) | Access::Write(_))
+        }
+        _ => matches!(event, Event::Changed { .. } | Event::Program { what: ProgramEvent::FileOp { .. }, .. }),
     }
 }
 
@@ -149,6 +171,14 @@ impl<'a> Seen<'a> {
                     Access::Renew => places.first_renewal_ms = places.first_renewal_ms.or(Some(at_ms)),
                     Access::Read(key) => self.read(at_ms, key),
                     Access::Watch(_) | Access::Other => {}
+                }
+            }
+            ProgramEvent::Started if without_pod(machine) != &**machine => {
+                places.pods.push(PodPlace { target: machine.to_string(), started_ms: at_ms, ended_ms: None });
+            }
+            ProgramEvent::Ended { .. } => {
+                if let Some(pod) = places.pods.iter_mut().rfind(|pod| pod.target == **machine) {
+                    pod.ended_ms = Some(at_ms);
                 }
             }
             ProgramEvent::FileOp { operation, path } => FilePlace::add(&mut places.files, *operation, path, at_ms),

@@ -10,6 +10,7 @@
 //! - The items of a list have another order, because they come from a hash map.
 //! - After a restart, it creates and deletes temporary keys again.
 //! - After a restart, it does not open a watch that it opens only on demand, as controller-runtime does.
+//! - A pod that a fault has hit is restarted or replaced.
 use std::{collections::BTreeSet, ops::Bound};
 
 use detcd_history::{Nanos, Stamped, family_of};
@@ -28,6 +29,8 @@ const CALLS_TOLERATED: u64 = 100;
 /// In a run that has ended early, a key counts as missing only if it is overdue by this many nanoseconds.
 const OVERDUE_NS: u64 = 1_000_000_000;
 const VALUE_CHARS_MAX: usize = 80;
+/// Kubernetes restarts a container that gives up during a fault, so the traces of restarts are never compared.
+const RESTARTS: [&str; 2] = ["pods/ status.*Statuses[*].restartCount", "pods/ status.*Statuses[*].lastState"];
 
 /// The outcomes of the runs without faults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -58,7 +61,8 @@ struct Comparison<'a> {
 }
 
 impl Reference {
-    /// Returns the number of facts that were compared, and the differences in the order of time. Each entry of
+    /// Returns the number of facts that were compared, and the differences in the order of time. Missing
+    /// permissions come first, because they explain the rest. Each entry of
     /// `ignored` is a pattern of keys, which may be followed by a space and a pattern of fields.
     pub fn compare(&self, run: &Outcome, ignored: &[String]) -> (u64, Vec<Difference>) {
         let mut comparison = Comparison { reference: &self.0, run, ignored, facts: 0, differences: Vec::new() };
@@ -67,6 +71,7 @@ impl Reference {
         comparison.compare_progress();
         self.0[0].programs.keys().for_each(|program| comparison.compare_work(program));
         comparison.differences.sort_by_key(|difference| difference.at);
+        comparison.differences.splice(..0, comparison.new_denials());
         (comparison.facts, comparison.differences)
     }
 
@@ -128,12 +133,13 @@ impl Comparison<'_> {
         }
         self.facts += 1;
         let is_leased = first.is_leased || own.is_leased;
-        let may_repeat = is_leased || (first.count() == 0 && self.run.has_restarts);
+        let is_replaceable = is_leased || own.is_hit;
+        let may_repeat = is_replaceable || (first.count() == 0 && self.run.has_restarts);
         let repeated = if may_repeat { None } else { repetition([first, second], own) };
         let is_certain = repeated.is_some();
-        let found = match repeated.or_else(|| wrong_count(first, own, is_leased)) {
+        let found = match repeated.or_else(|| wrong_count(first, own, is_replaceable)) {
             Some(found) => Some(found),
-            None if is_leased => None,
+            None if is_leased || own.count() != first.count() => None,
             None => self.wrong_field(name, [first, second], own),
         };
         self.differences.extend(found.map(|(at, text)| Difference {
@@ -241,6 +247,30 @@ impl Comparison<'_> {
         }
     }
 
+    /// Finds the permissions that are missing only on a path that a fault has led to. A call that is also made without
+    /// faults does not count, because it has only come while its role was being created or deleted.
+    fn new_denials(&self) -> Vec<Difference> {
+        let mut differences = Vec::new();
+        for (program, own) in &self.run.programs {
+            for (request, (at, permission)) in &own.denials {
+                let is_usual = self.reference.iter().filter_map(|it| it.programs.get(program)).any(|work| {
+                    work.requests.contains(request) || work.denials.values().any(|(_, other)| other == permission)
+                });
+                if !is_usual && !self.is_ignored(request.split(' ').nth(1).unwrap_or_default(), None) {
+                    differences.push(Difference {
+                        at: Nanos(*at),
+                        key: None,
+                        program: Some(program.clone()),
+                        text: format!("{program} lacks the permission to {permission}, which it needs for: {request}"),
+                        is_certain: true,
+                        is_of_work: false,
+                    });
+                }
+            }
+        }
+        differences
+    }
+
     /// Counts a fact about the end of the run. `text` describes the difference for the case that it does not hold.
     fn expect(&mut self, holds: bool, program: Option<&str>, key: Option<&String>, text: String) {
         self.facts += 1;
@@ -267,7 +297,7 @@ fn has_moved(own: &KeyHistory, field: &str, expected: &[String]) -> bool {
 }
 
 fn is_ignored(ignored: &[String], name: &str, field: Option<&str>) -> bool {
-    ignored.iter().any(|pattern| match pattern.split_once(' ') {
+    ignored.iter().map(String::as_str).chain(RESTARTS).any(|pattern| match pattern.split_once(' ') {
         Some((keys, fields)) => begins_with(name, keys) && field.is_some_and(|it| begins_with(it, fields.trim())),
         None => begins_with(name, pattern),
     })
@@ -291,15 +321,15 @@ fn repetition([first, second]: [&KeyHistory; 2], own: &KeyHistory) -> Option<(u6
 }
 
 /// Compares how many keys exist at the end. There may be more keys with a lease, because the lease of a process that
-/// was killed need not have expired yet.
-fn wrong_count(expected: &KeyHistory, own: &KeyHistory, is_leased: bool) -> Option<(u64, String)> {
+/// was killed need not have expired yet. Likewise, a Job keeps a pod that has failed.
+fn wrong_count(expected: &KeyHistory, own: &KeyHistory, is_replaceable: bool) -> Option<(u64, String)> {
     let counts = format!("{} keys instead of the {} that exist without faults", own.count(), expected.count());
     if own.count() < expected.count() {
         let at = expected.creations.get(own.creations.len()).or(own.deletions.last())?;
         let details = if expected.count() == 1 { "but it exists without faults".into() } else { counts };
         return Some((*at, format!("is missing at the end, {details}")));
     }
-    if own.count() == expected.count() || is_leased {
+    if own.count() == expected.count() || is_replaceable {
         return None;
     }
     let at = expected.deletions.get(own.deletions.len()).or(own.creations.last())?;

@@ -76,6 +76,7 @@ pub(super) enum Action {
     },
     WriteErrors,
     DiskFull,
+    Evict,
 }
 
 /// The target of a fault.
@@ -114,6 +115,7 @@ impl Action {
             Action::FsyncError { .. } => SearchedKind::FsyncError,
             Action::WriteErrors => SearchedKind::IoError,
             Action::DiskFull => SearchedKind::DiskFull,
+            Action::Evict => SearchedKind::Evict,
         }
     }
 
@@ -141,6 +143,7 @@ impl Action {
                 let shape = if is_inbound { Shape::OneWayIn } else { Shape::OneWayOut };
                 Box::new(faults::Partition { cut: Cut { shape, ..Cut::ISOLATE } })
             }
+            Action::Evict => Box::new(faults::Evict),
             Action::Pause => Box::new(faults::Pause::default()),
             Action::Partition { is_total } => {
                 let links = if is_total { Links::All } else { Links::Nodes };
@@ -178,6 +181,7 @@ impl Action {
             | Action::Stop
             | Action::PowerLoss
             | Action::Pause
+            | Action::Evict
             | Action::DiskFull => Vec::new(),
         }
     }

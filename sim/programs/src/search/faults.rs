@@ -4,13 +4,16 @@
 use detcd_sim_core::{
     faults::programs::{CallError, CallKind, Failure},
     monitor::trigger::{Moment, Verb, WriteTrigger},
-    scenario::{Cue, Scenario, programs::API_SERVER},
+    scenario::{
+        Cue, Scenario,
+        programs::{API_SERVER, KubernetesOptions},
+    },
 };
 use detcd_world::seed::Seed;
 
 use super::{
     chosen::{Action, Fault, Faults, On, Start},
-    stores,
+    pods, stores,
 };
 use crate::oracle::{CallPlace, Places, ProgramPlaces, WatchPlace};
 
@@ -57,6 +60,8 @@ enum Tier {
     /// The creation of an object fails, so a sequence of creations stops halfway, and the operator lives on. This has
     /// found Dask's bug 976.
     FailedCreation,
+    /// A pod fails. These faults are few, and only they test how an operator repairs its application.
+    Pods,
     /// A kill after the update of an object. Updates are many, and the next reconciliation usually repeats them.
     Update,
     /// The program loses an answer, a lease, its place in a watch or the store. It then runs code for errors, which
@@ -91,6 +96,7 @@ struct Client<'a> {
 /// Returns the faults of the seeds from 1 on. Each item aims at one place.
 pub(super) fn list(scenario: &Scenario, places: &Places) -> Vec<Faults> {
     let mut ranked: Vec<_> = clients(scenario, places).flat_map(|client| client.all()).collect();
+    ranked.extend(pods::list(scenario, places).into_iter().map(|fault| (Tier::Pods.first(), vec![fault])));
     ranked.sort_by_key(|(rank, _)| *rank);
     let all = ranked.into_iter().map(|(_, faults)| Faults(faults)).chain(stores::list(scenario, places));
     all.filter(|faults| are_allowed(scenario, faults)).collect()
@@ -129,7 +135,10 @@ fn clients<'a>(scenario: &'a Scenario, places: &'a Places) -> impl Iterator<Item
 /// A fault has no duration if it would begin after the phase of faults.
 fn is_allowed(scenario: &Scenario, fault: &Fault) -> bool {
     let is_skipped = scenario.programs.search.iter().any(|search| search.skip.contains(&fault.action.kind()));
-    fault.duration_ms > 0 && !is_skipped
+    // A test need not retry its calls, so it must always find a working API server.
+    let has_tests = scenario.programs.kubernetes.iter().any(KubernetesOptions::has_tests);
+    let hits_test = has_tests && matches!(&fault.on, On::Program(name, _) if name.starts_with(API_SERVER));
+    fault.duration_ms > 0 && !is_skipped && !hits_test
 }
 
 fn are_allowed(scenario: &Scenario, faults: &Faults) -> bool {

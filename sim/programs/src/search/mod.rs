@@ -2,10 +2,11 @@
 //! have shown. The caller makes these runs, so the search does not depend on the runner.
 //!
 //! The seed chooses the faults from the list in `faults.rs`, to which `stores.rs` adds the faults for programs that
-//! store data themselves. `chosen.rs` turns them into entries of the scenario, so the run and its repro file are
-//! ordinary ones.
+//! store data themselves, and `pods.rs` those for pods. `chosen.rs` turns them into entries of the scenario, so the
+//! run and its repro file are ordinary ones.
 mod chosen;
 mod faults;
+mod pods;
 mod stores;
 mod survey;
 #[cfg(test)]
@@ -13,7 +14,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use detcd_sim_core::scenario::Scenario;
+use detcd_sim_core::scenario::{Scenario, programs::KubernetesOptions};
 use detcd_world::seed::Seed;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -106,7 +107,11 @@ fn is_idle(scenario: &Scenario, survey: &Survey) -> bool {
     let programs = &scenario.programs;
     let has_checks = !programs.key_checks.is_empty() || !programs.patterns.is_empty();
     let has_steps = programs.kubernetes.as_ref().is_some_and(|kubernetes| !kubernetes.steps.is_empty());
-    has_steps && !survey.activity.has_own_keys && !has_checks
+    let has_tests = programs.kubernetes.iter().any(KubernetesOptions::has_tests);
+    // A program that makes no call is an application or its client, and no operator.
+    let calls = |name| survey.places.0.get(name).is_some_and(|places| places.first_call_ms.is_some());
+    let has_operator = programs.search.iter().flat_map(|search| &search.on).any(calls);
+    has_steps && has_operator && !survey.activity.has_own_keys && !has_checks && !has_tests
 }
 
 fn with_activity(why: &str, Survey { activity, .. }: &Survey) -> String {
@@ -126,6 +131,11 @@ fn obstacle(scenario: &Scenario, survey: &Survey, list: &[Faults]) -> Option<Str
         None if list.is_empty() => Some(with_activity(NO_PLACES, survey)),
         None => is_idle(scenario, survey).then(|| with_activity(IDLE, survey)),
     }
+}
+
+/// Says what the programs do without faults. Returns `None` if there is nothing to say, or if those runs do not hold.
+pub fn activity(scenario: &Scenario, run: Runner) -> Option<String> {
+    Survey::of(scenario, run).ok().filter(|it| !it.activity.is_empty()).map(|survey| survey.activity.to_string())
 }
 
 /// Says what the programs do without faults, and lists the faults of a search, each with its seed.

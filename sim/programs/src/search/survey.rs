@@ -9,7 +9,13 @@ use std::{
 
 use detcd_history::{Ending, Event, ProgramEvent, Remark, Stamped};
 use detcd_oracle::{checkers::Verdict, describe};
-use detcd_sim_core::{monitor::watchdog::Abort, scenario::Scenario};
+use detcd_sim_core::{
+    monitor::watchdog::Abort,
+    scenario::{
+        Scenario,
+        programs::{program_of, without_pod},
+    },
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use toml::Table;
@@ -107,7 +113,7 @@ impl Survey {
             let run = run(&calm, seed);
             time = time.min(run.time);
             activity.get_or_insert_with(|| Activity::of(&run.history, &calm.programs));
-            with_leader.extend(leaders(&run).filter_map(|machine| machines.get(machine).cloned()));
+            with_leader.extend(leaders(&run).filter_map(|machine| program_of(&machines, machine).cloned()));
             let date =
                 if seed == SEEDS[0] { String::new() } else { format!(" and clock.epoch_s = {}", calm.clock.epoch_s) };
             calm.clock.epoch_s += LATER_S;
@@ -151,7 +157,13 @@ fn trouble(run: &CalmRun) -> Option<String> {
 /// exit fails no run. But without faults it must not happen again and again.
 fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
     const CRASHES_MAX: usize = 2;
-    let mut machines = scenario.programs.kubernetes.iter().flat_map(|_| scenario.programs.machines().into_keys());
+    scenario.programs.kubernetes.as_ref()?;
+    let known = scenario.programs.machines();
+    let ended = run.history.iter().filter_map(|stamped| match &stamped.event {
+        Event::Program { program, what: ProgramEvent::Ended { .. } } => Some(program.to_string()),
+        _ => None,
+    });
+    let mut machines = BTreeSet::from_iter(ended).into_iter().filter(|it| known.contains_key(without_pod(it)));
     machines.find_map(|machine| {
         let is_crash = |event: &Event| match event {
             Event::Program { program, what: ProgramEvent::Ended { how } } => {

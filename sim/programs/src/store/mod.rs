@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use detcd_core::mvcc::Record;
 use detcd_history::{Access, Change, ChangeKind, Event, NodeNumber, ProgramEvent, Text, without_random_words};
-use detcd_kubernetes::{Kubelet, Object};
+use detcd_kubernetes::{Cache, Object};
 use detcd_oracle::checkers::Verdict;
 use detcd_sim_core::{monitor::store_observer::Listener, scenario::programs::KeyCheck, workload::COMPACTION_KEY};
 use detcd_world::executor::SimTime;
@@ -38,7 +38,7 @@ struct State {
     owners: BTreeMap<i64, Text>,
     checks: Vec<KeyState>,
     /// Set if the store holds the objects of Kubernetes.
-    kubelet: Option<Kubelet>,
+    objects: Option<Cache>,
 }
 
 /// A call that may still change the store.
@@ -62,9 +62,9 @@ impl StoreLog {
         &self.log
     }
 
-    /// From now on, reads the keys as objects of Kubernetes, and shows them to the kubelet.
-    pub(super) fn read_objects(&self, kubelet: Kubelet) {
-        self.state.lock().kubelet = Some(kubelet);
+    /// From now on, reads the keys as objects of Kubernetes, and shows them to the cache.
+    pub(super) fn read_objects(&self, objects: Cache) {
+        self.state.lock().objects = Some(objects);
     }
 
     pub(super) fn observe_call(&self, machine: &Text, event: &ProgramEvent) {
@@ -155,13 +155,13 @@ impl State {
         let value = (!record.is_tombstone()).then(|| record.value_bytes());
         let value = value.as_deref();
         let is_read_whole = self.checks.iter().any(|check| check.reads_value_of(&key));
-        let (key, name, fields, is_volatile): (Text, _, _, _) = match &self.kubelet {
-            Some(kubelet) if Object::is_key(&key) => {
+        let (key, name, fields, is_volatile): (Text, _, _, _) = match &self.objects {
+            Some(objects) if Object::is_key(&key) => {
                 let object = Object::read(&key, value)?;
-                kubelet.observe(&object);
+                objects.observe(&object);
                 (
                     object.key.as_str().into(),
-                    object.name(),
+                    objects.name_of(&object),
                     fields::of_json(&object.stable_fields()),
                     object.is_volatile(),
                 )
@@ -181,7 +181,7 @@ impl State {
         };
         let difference = match &before {
             Some(before) if kind == ChangeKind::Updated => fields::difference(&before.fields, &fields),
-            _ if self.kubelet.is_some() => String::new(),
+            _ if self.objects.is_some() => String::new(),
             _ => fields::summary(&fields),
         };
         let writer = self.writer_of(&key, record.modified().0);

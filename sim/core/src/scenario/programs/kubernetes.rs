@@ -5,11 +5,10 @@ use std::{
     time::Duration,
 };
 
-use detcd_kubernetes::{self as kubernetes, Binaries, Launch, PodTimes};
-
 use super::{
     launch::{absolute, find_in_path, is_program},
     options::{OnExit, ProgramOptions},
+    steps::Step,
 };
 use crate::fields::{Fields, Span};
 
@@ -20,25 +19,35 @@ const ASSETS: &str = "KUBEBUILDER_ASSETS";
 const DAY_MS: u64 = 86_400_000;
 /// The API servers start at this time, because they wait for the cluster's first leader anyway.
 const START_MS: i64 = 1_500;
+const FIXED_FLAGS: [&str; 7] = [
+    "--encryption-provider-config",
+    "--etcd-prefix",
+    "--etcd-servers",
+    "--etcd-servers-overrides",
+    "--secure-port",
+    "--storage-media-type",
+    "--token-auth-file",
+];
 
 #[derive(Debug, Clone)]
 pub struct KubernetesOptions {
     assets: Option<String>,
     pub api_servers: u64,
-    api_server_flags: Vec<String>,
+    pub api_server_flags: Vec<String>,
     pub has_manager: bool,
-    manager_flags: Vec<String>,
-    pub pod_times: PodTimes,
+    pub manager_flags: Vec<String>,
+    /// Whether the simulator stands in for cert-manager, if pods run.
+    pub has_cert_manager: bool,
+    pub pod_start: Duration,
+    pub pod_run: Duration,
     pub steps: Vec<Step>,
 }
 
-/// One call of kubectl.
-#[derive(Debug, Clone)]
-pub struct Step {
-    pub at_ms: Option<u64>,
-    arguments: Vec<String>,
-    /// The manifest, relative to the scenario's folder.
-    file: Option<String>,
+/// The absolute paths of the binaries.
+pub struct Binaries {
+    pub api_server: String,
+    pub kubectl: String,
+    pub manager: Option<String>,
 }
 
 impl KubernetesOptions {
@@ -50,23 +59,39 @@ impl KubernetesOptions {
         let doc = "This many API servers run. A program keeps to one of them, and moves to the next one when it \
                    restarts or when its server is down. With two or more, a program can meet a server that is behind.";
         let api_servers = fields.number("api_servers", doc, 1..=5, 1);
-        let doc = "Each API server gets these further flags, such as `--feature-gates=...`.";
+        let doc = "Each API server gets these further flags, such as `--feature-gates=...`. A flag replaces one \
+                   with the same name that the simulator would set.";
         let api_server_flags = fields.texts("api_server_flags", doc).unwrap_or_default();
+        check_api_server_flags(fields, &api_server_flags);
         let doc = "If true, the controller manager runs. Without it, as in envtest, a Deployment gets no pods, and \
                    nothing deletes the objects whose owner is gone.";
         let has_manager = fields.flag("controller_manager", doc, true);
         let doc = "The controller manager gets these further flags.";
         let manager_flags = fields.texts("controller_manager_flags", doc).unwrap_or_default();
-        let doc = "A pod takes this long to become ready, and equally long to go away once it is deleted.";
-        let start = Duration::from_millis(fields.number("pod_start_ms", doc, 0..=DAY_MS, 500));
-        let doc = "A pod whose `restartPolicy` is not `Always`, such as the pod of a Job, succeeds after it has run \
-                   this long.";
-        let run = Duration::from_millis(fields.number("pod_run_ms", doc, 0..=DAY_MS, 5_000));
-        let doc = "Each entry is a call of kubectl, and begins when the one before has succeeded. Your programs start \
-                   when the first entries without `at_ms` are done, so apply your CustomResourceDefinitions there.";
+        let doc = "If true and a program has `for_image`, the simulator does the work of cert-manager: it issues each \
+                   Certificate, and injects its CA into webhooks. Turn this off to run cert-manager itself.";
+        let has_cert_manager = fields.flag("cert_manager", doc, true);
+        let doc = "The containers of a pod start this long after it was scheduled. A container for which no program \
+                   runs is then ready at once, and takes equally long to stop.";
+        let pod_start = Duration::from_millis(fields.number("pod_start_ms", doc, 0..=DAY_MS, 500));
+        let doc = "A container for which no program runs succeeds after this time, unless the `restartPolicy` of its \
+                   pod is `Always`.";
+        let pod_run = Duration::from_millis(fields.number("pod_run_ms", doc, 0..=DAY_MS, 5_000));
+        let doc = "Each entry is a command, and begins when the one before has succeeded. The *set-up* is the \
+                   entries before the first one with `at_ms` or, if there is none, before the first one with `run`. \
+                   Your programs start after it, so apply your CustomResourceDefinitions there.";
         let steps = fields.tables("steps", doc, 1, |fields| Some(Step::read(fields, run_ms)));
-        let pod_times = PodTimes { start, run };
-        KubernetesOptions { assets, api_servers, api_server_flags, has_manager, manager_flags, pod_times, steps }
+        KubernetesOptions {
+            assets,
+            api_servers,
+            api_server_flags,
+            has_manager,
+            manager_flags,
+            has_cert_manager,
+            pod_start,
+            pod_run,
+            steps,
+        }
     }
 
     /// Returns the programs of the control plane without their commands: the API servers, the controller manager if it
@@ -84,28 +109,39 @@ impl KubernetesOptions {
         };
         let api_server = program(API_SERVER.into(), self.api_servers, OnExit::Restart, &[0, 1, 255]);
         let manager = self.has_manager.then(|| program(MANAGER.into(), 1, OnExit::Restart, &[1, 255]));
-        let steps = (1..=self.steps.len()).map(|number| program(format!("kubectl-{number}"), 1, OnExit::Done, &[0]));
+        let steps = (1..).zip(&self.steps).map(|(number, step)| {
+            let kind = if step.is_test() { "step" } else { "kubectl" };
+            let options = program(format!("{kind}-{number}"), 1, OnExit::Done, &[0]);
+            ProgramOptions { is_infrastructure: !step.is_test(), env: step.env.clone(), ..options }
+        });
         [api_server].into_iter().chain(manager).chain(steps).collect()
     }
 
-    /// Like [`KubernetesOptions::programs`], but with the commands.
-    ///
+    /// Returns the number of steps that come before the first one with a time or, if none has one, before the first test.
+    pub fn setup_steps(&self) -> usize {
+        let timed = self.steps.iter().position(|step| step.at_ms.is_some());
+        timed.or(self.steps.iter().position(Step::is_test)).unwrap_or(self.steps.len())
+    }
+
+    pub fn has_tests(&self) -> bool {
+        self.steps.iter().any(Step::is_test)
+    }
+
     /// # Errors
-    /// Fails if a binary or a manifest does not exist.
-    pub fn launches(&self, folder: &Path) -> Result<Vec<ProgramOptions>, String> {
-        let binaries =
-            Binaries { api_server: self.find("kube-apiserver", folder)?, kubectl: self.find("kubectl", folder)? };
-        let mut launches = vec![kubernetes::api_server(&binaries, &self.api_server_flags)];
-        if self.has_manager {
-            let advice = |why| format!("{why}. envtest lacks it; to do without it, set controller_manager = false");
-            let binary = self.find("kube-controller-manager", folder).map_err(advice)?;
-            launches.push(kubernetes::controller_manager(&binary, &self.manager_flags));
-        }
-        for step in &self.steps {
-            launches.push(kubernetes::kubectl(&binaries, &step.arguments(folder)?));
-        }
-        let complete = |(program, Launch { command, texts })| ProgramOptions { command, texts, ..program };
-        Ok(self.programs().into_iter().zip(launches).map(complete).collect())
+    /// Fails if a binary does not exist.
+    pub fn binaries(&self, folder: &Path) -> Result<Binaries, String> {
+        let advice = |why| format!("{why}. envtest lacks it; to do without it, set controller_manager = false");
+        let manager = || self.find("kube-controller-manager", folder).map_err(advice);
+        Ok(Binaries {
+            api_server: self.find("kube-apiserver", folder)?,
+            kubectl: self.find("kubectl", folder)?,
+            manager: self.has_manager.then(manager).transpose()?,
+        })
+    }
+
+    pub(super) fn check_files(&self, folder: &Path) -> Result<(), String> {
+        self.binaries(folder)?;
+        self.steps.iter().try_for_each(|step| step.words(folder).map(drop))
     }
 
     fn find(&self, name: &str, folder: &Path) -> Result<String, String> {
@@ -126,53 +162,11 @@ impl KubernetesOptions {
     }
 }
 
-impl Step {
-    fn read(fields: &mut Fields, run_ms: u64) -> Step {
-        let doc = "The step does not begin before this time, counted from the start of the run. The control plane is \
-                   ready after about three seconds.";
-        let at_ms = fields.optional_number("at_ms", doc, 0..=DAY_MS, None);
-        if at_ms.is_some_and(|at_ms| at_ms >= run_ms) {
-            fields.wrong("at_ms", format!("expected less than run_ms = {run_ms}"));
-        }
-        let doc = "The step applies the manifests in this file or folder, with `kubectl apply --server-side`. The path \
-                   is relative to the scenario's folder. A folder with a `kustomization.yaml` is built first.";
-        let apply = fields.text("apply", doc, false);
-        let doc =
-            "The step deletes the objects of the manifests in this file or folder, and waits until they are gone.";
-        let delete = fields.text("delete", doc, false);
-        let doc = r#"The step calls kubectl with these arguments, such as `["scale", "sts/db", "--replicas=3"]`."#;
-        let kubectl = fields.texts("kubectl", doc);
-        let words = |words: &[&str]| words.iter().map(|word| word.to_string()).collect();
-        let (arguments, file) = match (apply, delete, kubectl) {
-            (file @ Some(_), None, None) => (words(&["apply", "--server-side", "--force-conflicts"]), file),
-            (None, file @ Some(_), None) => (words(&["delete", "--ignore-not-found"]), file),
-            (None, None, Some(arguments)) if !arguments.is_empty() => (arguments, None),
-            _ => {
-                fields.wrong("apply", "expected exactly one of apply, delete and kubectl");
-                (Vec::new(), None)
-            }
-        };
-        Step { at_ms, arguments, file }
-    }
-
-    /// Whether the step applies manifests as soon as it can.
-    pub fn is_setup(&self) -> bool {
-        self.at_ms.is_none() && self.arguments.first().is_some_and(|command| command == "apply")
-    }
-
-    /// Returns a short form of the command, such as `kubectl apply database.yaml`.
-    pub fn describe(&self) -> String {
-        match &self.file {
-            Some(file) => format!("kubectl {} {file}", self.arguments[0]),
-            None => format!("kubectl {}", self.arguments.join(" ")),
-        }
-    }
-
-    fn arguments(&self, folder: &Path) -> Result<Vec<String>, String> {
-        let Some(file) = &self.file else { return Ok(self.arguments.clone()) };
-        let path = folder.join(file);
-        path.metadata().map_err(|error| format!("the manifest {}: {error}", path.display()))?;
-        let option = if path.join("kustomization.yaml").exists() { "--kustomize" } else { "--filename" };
-        Ok([&self.arguments[..], &[option.to_owned(), absolute(&path)]].concat())
+fn check_api_server_flags(fields: &Fields, flags: &[String]) {
+    // Kubernetes reads `_` in the name of a flag as `-`.
+    let names = flags.iter().map(|flag| flag.split('=').next().unwrap_or_default().replace('_', "-"));
+    for name in names.filter(|name| FIXED_FLAGS.contains(&name.as_str())) {
+        let why = "because the simulator must reach the API server and read what it stores";
+        fields.wrong("api_server_flags", format!("{name} cannot be changed, {why}; remove it"));
     }
 }

@@ -171,7 +171,7 @@ fn fill(text: &str, values: &[(&str, &str)]) -> String {
 }
 
 /// Returns the canonical path of a folder, so that a run does not depend on how the scenario's path was spelled.
-pub(super) fn absolute(folder: &Path) -> String {
+pub fn absolute(folder: &Path) -> String {
     let path = folder.canonicalize().or_else(|_| path::absolute(folder));
     path.as_deref().unwrap_or(folder).display().to_string()
 }

@@ -7,26 +7,28 @@ mod launch;
 mod options;
 mod search;
 mod spins;
+mod steps;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     path::{Path, PathBuf},
 };
 
 pub use detcd_anomalies::Claims;
 pub use detcd_guest::{User, cpu_features, hash_file, hash_with_mode};
-use detcd_kubernetes::KUBECONFIG;
 
 pub use self::{
     checks::{KeyCheck, Meaning, Pattern},
-    kubernetes::{API_SERVER, KubernetesOptions, MANAGER, Step},
+    kubernetes::{API_SERVER, Binaries, KubernetesOptions, MANAGER},
+    launch::absolute,
     options::{OnExit, ProgramOptions, is_host_name},
     search::{Compare, Search, SearchedKind},
     spins::MachineSpin,
+    steps::Step,
 };
 use crate::{
-    fields::{Fields, spelling},
+    fields::{ANY_POD, Fields, spelling},
     monitor::target::{Role, TARGETS},
 };
 
@@ -44,8 +46,18 @@ pub fn is_free_name(name: &str) -> bool {
     is_host_name(name) && !is_reserved(name)
 }
 
-/// Maps the name of each machine whose program is under test to the name of that program.
+/// Maps the name of each machine whose program is under test to the name of that program. A program that runs in
+/// pods has one entry for all of them, so look machines up with [`program_of`].
 pub type Machines = BTreeMap<String, String>;
+
+/// The machine of a pod has a name like `db:shop-0`. Returns the name of its program, and any other name as it is.
+pub fn without_pod(machine: &str) -> &str {
+    machine.split_once(':').map_or(machine, |(program, _)| program)
+}
+
+pub fn program_of<'a>(machines: &'a Machines, machine: &str) -> Option<&'a String> {
+    machines.get(without_pod(machine))
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct ProgramList {
@@ -152,6 +164,11 @@ impl ProgramList {
         self.all.iter().filter(|it| it.ready.is_some() || self.all.iter().any(|other| other.after.contains(&it.name)))
     }
 
+    /// Whether the faults wait for the [first steps](KubernetesOptions::setup_steps) of Kubernetes.
+    pub fn has_setup_steps(&self) -> bool {
+        self.in_pods().next().is_some()
+    }
+
     fn check_without_members(&self, fields: &Fields) {
         if self.is_empty() {
             fields.wrong("cluster", "a scenario with cluster.nodes = 0 needs programs; add `[[programs]]`");
@@ -166,27 +183,36 @@ impl ProgramList {
 
     fn read_programs(&self, fields: &mut Fields, run_ms: u64, has_members: bool) -> Vec<ProgramOptions> {
         let mut names = self.names();
+        let mut images = BTreeSet::new();
         let doc = "Each entry runs an unchanged binary of yours on simulated machines beside the cluster. The program \
                    reaches the members at `n1:2379`, `n2:2379` and so on. The simulator's own clients then run only \
                    if the scenario has `workload` or `calls`.";
         fields.tables("programs", doc, 1, |fields| {
-            let mut program = ProgramOptions::read(fields, self.kubernetes.is_some(), has_members);
+            let program = ProgramOptions::read(fields, self.kubernetes.is_some(), has_members);
             if is_reserved(&program.name) {
                 fields.wrong("name", "this name is reserved for a target of faults or for reports; choose another one");
             } else if let Some(taken) = program.names().iter().find(|name| names.contains(name)) {
                 fields
                     .wrong("name", format!("another program has the name {taken:?} already; expected one of its own"));
             }
-            if program.start_ms.max as u64 >= run_ms {
+            if program.start_ms.max as u64 >= run_ms && program.for_image.is_none() {
                 fields.wrong("start_ms", format!("expected less than run_ms = {run_ms}"));
             }
-            if self.kubernetes.is_some() {
-                program.texts = detcd_kubernetes::client_files();
-                program.env.entry("KUBECONFIG".into()).or_insert(KUBECONFIG.into());
+            if let Some(image) = &program.for_image {
+                if self.kubernetes.as_ref().is_some_and(|kubernetes| !kubernetes.has_manager) {
+                    fields.wrong("for_image", "pods need the controller manager; remove controller_manager = false");
+                } else if !images.insert(image.clone()) {
+                    fields.wrong("for_image", "another program stands for this image already; add a tag to each");
+                }
             }
             names.extend(program.names());
             Some(program)
         })
+    }
+
+    /// The programs that run in pods.
+    pub fn in_pods(&self) -> impl Iterator<Item = &ProgramOptions> {
+        self.all.iter().filter(|program| program.for_image.is_some())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -208,7 +234,8 @@ impl ProgramList {
         let with_roles = self
             .with_control_plane()
             .flat_map(|program| Role::targets(&program.name, program.leader.is_some()).collect::<Vec<_>>());
-        self.names().into_iter().chain(with_roles).collect()
+        let pods = self.in_pods().map(|program| format!("{}{ANY_POD}", program.name));
+        self.names().into_iter().chain(with_roles).chain(pods).collect()
     }
 
     /// The names of the control plane's programs and of their machines.
@@ -248,11 +275,15 @@ impl ProgramList {
         for program in &self.all {
             let files =
                 (1..=program.count).try_for_each(|number| program.installation(number, self.folder()).map(drop));
-            let found = program.command(1, Ipv4Addr::UNSPECIFIED.into(), "", self.folder()).and(files);
+            // The image of a pod needs no command, because the manifest may have one.
+            let found = match program.for_image.is_some() && program.image.is_some() {
+                true => files,
+                false => program.command(1, Ipv4Addr::UNSPECIFIED.into(), "", self.folder()).and(files),
+            };
             found.map_err(|why| format!("{} does not start: {why}{advice}", program.name))?;
         }
         if let Some(kubernetes) = &self.kubernetes {
-            kubernetes.launches(self.folder()).map_err(|why| format!("Kubernetes does not start: {why}{advice}"))?;
+            kubernetes.check_files(self.folder()).map_err(|why| format!("Kubernetes does not start: {why}{advice}"))?;
         }
         let Some(first) = self.with_control_plane().next() else { return Ok(()) };
         detcd_guest::check_host().map_err(|error| format!("{} {error}", first.name))

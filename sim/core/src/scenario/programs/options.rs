@@ -17,6 +17,8 @@ pub struct ProgramOptions {
     pub aliases: Vec<String>,
     /// The path of a container image.
     pub image: Option<String>,
+    /// The name of an image in manifests. If this is set, the program runs only in the pods that have that image.
+    pub for_image: Option<String>,
     /// The program, and its arguments. It is empty if those of the image apply.
     pub command: Vec<String>,
     /// The arguments for the image's entry point.
@@ -84,7 +86,7 @@ const RETRIES_PER_SECOND_MAX: u64 = 200;
 const LEADER_DOC: &str = "A line that matches this regular expression tells which of the program's machines is its \
     leader. A fault can then hit `NAME/leader` or `NAME/follower`. Without a group in parentheses, the machine that \
     prints the line is the leader. With a group, any program can print the line, and the group captures the host name \
-    or the IP address of the leader.";
+    or the IP address of the leader. For a program with `for_image`, it captures the name of the pod.";
 const COMMAND_DOC: &str = "This list has the program's binary, followed by its arguments. It is required unless \
     the program has an `image`. A path with a slash is relative to the scenario's folder, and any other name is looked \
     up in `PATH`. With an image, it replaces the entry point and the command, and is looked up in the image. These placeholders are \
@@ -102,6 +104,7 @@ impl ProgramOptions {
             name: String::new(),
             aliases: Vec::new(),
             image: None,
+            for_image: None,
             command: vec![program],
             args: None,
             directory: None,
@@ -146,6 +149,7 @@ impl ProgramOptions {
             fields.wrong("aliases", "expected host names: letters, digits, hyphens, underscores and dots");
         }
         options.read_command(fields);
+        options.read_for_image(fields, is_in_kubernetes);
         options.read_files(fields);
         options.read_start(fields, has_members);
         options.read_failures(fields, is_in_kubernetes);
@@ -188,6 +192,32 @@ impl ProgramOptions {
         let doc = "The program runs as this user of its simulated machine, no matter who runs the simulator. `guest` \
                    is an ordinary user with the id 1000. `root` has no further permissions on your computer.";
         self.user = Some(fields.choice("user", doc, &USERS, User::Guest)).filter(|_| fields.is_set("user"));
+    }
+
+    fn read_for_image(&mut self, fields: &mut Fields, is_in_kubernetes: bool) {
+        let doc = "With this field, the program has no machine of its own. It runs in each container of a Kubernetes pod \
+                   that has this image, such as `example/operator:1.2`. The registry and the tag can be left out. The \
+                   program's `image` or `command` takes the place of that image, and the pod's manifest decides the \
+                   rest.";
+        self.for_image = fields.text("for_image", doc, false);
+        let Some(name) = &self.for_image else { return };
+        if !is_in_kubernetes {
+            fields.wrong("for_image", "this needs the table [kubernetes]; to run an image without it, set `image`");
+        } else if name.is_empty() || name.contains(char::is_whitespace) {
+            fields.wrong("for_image", "expected the name of an image in your manifests, such as example/operator");
+        }
+        let of_machines = ["aliases", "count", "after", "start_ms", "on_exit", "exit_codes", "restart_ms"];
+        for name in of_machines.into_iter().filter(|name| fields.is_set(name)) {
+            fields.wrong(name, "the manifests decide this for a program with `for_image`; remove this field");
+        }
+    }
+
+    /// Whether the program stands for the image that a container names.
+    pub fn is_for(&self, image: &str) -> bool {
+        let Some(name) = &self.for_image else { return false };
+        let mut endings = [image].into_iter().chain(image.match_indices('/').map(|(slash, _)| &image[slash + 1..]));
+        let is_version = |rest: &str| rest.is_empty() || (rest.starts_with([':', '@']) && !rest.contains('/'));
+        endings.any(|ending| ending.strip_prefix(name).is_some_and(is_version))
     }
 
     fn read_files(&mut self, fields: &mut Fields) {
@@ -303,4 +333,19 @@ impl ProgramOptions {
 pub fn is_host_name(name: &str) -> bool {
     let is_allowed = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
     name.starts_with(|first: char| first.is_ascii_lowercase()) && name.len() < 60 && name.chars().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_an_image_needs_no_registry_and_no_tag() {
+        let is_for = |name: &str| {
+            let options = ProgramOptions { for_image: Some(name.into()), ..ProgramOptions::new(String::new()) };
+            options.is_for("registry:5000/team/db:1.2@sha256:ab")
+        };
+        assert_eq!(["db", "team/db", "db:1.2", "registry:5000/team/db"].map(is_for), [true; 4]);
+        assert_eq!(["b", "team", "db:1", "other/db", "registry"].map(is_for), [false; 5]);
+    }
 }

@@ -21,9 +21,10 @@ pub enum SearchedKind {
     FsyncError,
     IoError,
     DiskFull,
+    Evict,
 }
 
-const SEARCHED_KINDS: [(&str, SearchedKind); 17] = [
+const SEARCHED_KINDS: [(&str, SearchedKind); 18] = [
     ("hold_watch", SearchedKind::HoldWatch),
     ("batch_watch", SearchedKind::BatchWatch),
     ("break_watch", SearchedKind::BreakWatch),
@@ -41,6 +42,7 @@ const SEARCHED_KINDS: [(&str, SearchedKind); 17] = [
     ("fsync_error", SearchedKind::FsyncError),
     ("io_error", SearchedKind::IoError),
     ("disk_full", SearchedKind::DiskFull),
+    ("evict", SearchedKind::Evict),
 ];
 
 #[derive(Debug, Clone)]

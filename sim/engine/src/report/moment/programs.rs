@@ -59,6 +59,7 @@ impl Programs {
             ProgramEvent::NotConnected { .. }
             | ProgramEvent::WatchBehind { .. }
             | ProgramEvent::Unaware { .. }
+            | ProgramEvent::Denied { .. }
             | ProgramEvent::LeaseExpired { .. }
             | ProgramEvent::Asserted { .. }
             | ProgramEvent::Disconnected { .. }

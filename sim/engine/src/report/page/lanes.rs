@@ -110,6 +110,7 @@ impl Lane {
             ProgramEvent::Watching { .. }
             | ProgramEvent::WatchBehind { .. }
             | ProgramEvent::Unaware { .. }
+            | ProgramEvent::Denied { .. }
             | ProgramEvent::WatchEnded { .. }
             | ProgramEvent::LeaseExpired { .. }
             | ProgramEvent::Asserted { .. }

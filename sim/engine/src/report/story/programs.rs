@@ -154,7 +154,13 @@ fn is_turning_point(event: &Event) -> bool {
         Event::Program { what, .. } => {
             matches!(
                 what,
-                Ended { .. } | Entered { .. } | Left { .. } | Wrote { .. } | LeaseExpired { .. } | WatchBehind { .. }
+                Ended { .. }
+                    | Entered { .. }
+                    | Left { .. }
+                    | Wrote { .. }
+                    | LeaseExpired { .. }
+                    | WatchBehind { .. }
+                    | Denied { .. }
             )
         }
         Event::Note { .. } | Event::Fault { .. } => true,

@@ -3,7 +3,7 @@ use std::{cell::Cell, rc::Rc};
 
 use super::Object;
 use crate::{
-    Control, Machine, Output,
+    Child, Control, Machine, Output, Part,
     linux::{
         abi::Answer,
         wait::{Events, WRITABLE, WaitQueue},
@@ -22,6 +22,8 @@ pub struct Lines {
     /// Holds the unfinished line, so that the simulator can still read it after it has killed the guest.
     control: Control,
     output: Output,
+    /// The process of a container that has this output. Its handle gets the bytes as they are.
+    child: Option<(Child, Part)>,
     /// The thread that writes, or that has written last. See [`Machine::print`].
     pub thread: Cell<u64>,
     queue: WaitQueue,
@@ -29,7 +31,13 @@ pub struct Lines {
 
 impl Lines {
     pub fn new(machine: Rc<dyn Machine>, control: Control, output: Output) -> Lines {
-        Lines { machine, control, output, thread: Cell::new(0), queue: WaitQueue::default() }
+        Lines { machine, control, output, child: None, thread: Cell::new(0), queue: WaitQueue::default() }
+    }
+
+    /// Creates an output of a spawned process. Its unfinished line is kept apart from those of other containers.
+    pub fn of_child(machine: Rc<dyn Machine>, child: &Child, part: Part, output: Output) -> Lines {
+        let child = (output != Output::Assertions).then(|| (child.clone(), part));
+        Lines { child, ..Lines::new(machine, Control::default(), output) }
     }
 
     /// Prints a last line that has no newline.
@@ -47,6 +55,12 @@ impl Lines {
 
 impl Object for Lines {
     fn write(&self, bytes: &[u8]) -> Answer<usize> {
+        if let Some((child, part)) = &self.child {
+            child.state.lock().output.push((self.output, bytes.to_vec()));
+            if *part == Part::Exec {
+                return Ok(bytes.len());
+            }
+        }
         let bytes_max = if self.output == Output::Assertions { ASSERTION_BYTES_MAX } else { LINE_BYTES_MAX };
         for piece in bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| line.chunks(bytes_max)) {
             let finished = piece.strip_suffix(b"\n");

@@ -7,7 +7,7 @@ use std::{
         fs::MetadataExt,
     },
     path::Path,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use super::{
@@ -79,14 +79,20 @@ impl Entry {
 }
 
 impl Inode {
+    /// Returns the directory and the name by which the current container knows this file.
+    pub(super) fn place(&self) -> Option<(Weak<Inode>, Vec<u8>)> {
+        let mounted = self.mount_point.lock().as_ref().map(|mount_point| mount_point.place.clone());
+        mounted.or_else(|| self.places.lock().first().cloned())
+    }
+
     /// Returns this file and each directory above it.
     pub fn ancestors(self: &Arc<Self>) -> impl Iterator<Item = Arc<Inode>> + use<> {
-        iter::successors(Some(self.clone()), |inode| inode.places.lock().first()?.0.upgrade())
+        iter::successors(Some(self.clone()), |inode| inode.place()?.0.upgrade())
     }
 
     /// Returns the absolute path that this file has, or had last.
     pub fn path(self: &Arc<Self>) -> Vec<u8> {
-        let name = |inode: Arc<Inode>| inode.places.lock().first().map(|(_, name)| name.clone()).unwrap_or_default();
+        let name = |inode: Arc<Inode>| inode.place().map(|(_, name)| name).unwrap_or_default();
         let names: Vec<_> = self.ancestors().map(name).collect();
         names.iter().rev().fold(Vec::new(), |path, name| join(&path, name))
     }
@@ -136,6 +142,9 @@ impl Inode {
 
 impl Disk {
     pub(super) fn find(&self, parent: &Arc<Inode>, name: &[u8]) -> Answer<Option<Arc<Inode>>> {
+        if let Some(volume) = self.mounted_at(parent, name) {
+            return Ok(Some(volume));
+        }
         let directory = parent.directory()?;
         let path = match (directory.entries.get(name), &directory.source) {
             (None, Source::Host(path)) => path.join(OsStr::from_bytes(name)),
@@ -197,8 +206,9 @@ impl Disk {
 
     /// Returns the names to look up when listing a directory. They include names that the guest has removed.
     pub(super) fn candidates(&self, directory: &Inode) -> Answer<Vec<Vec<u8>>> {
+        let mounted = self.binds.iter().filter(|bind| bind.directory.number == directory.number);
         let directory = directory.directory()?;
-        let mut names: Vec<_> = directory.entries.keys().cloned().collect();
+        let mut names: Vec<_> = directory.entries.keys().chain(mounted.map(|bind| &bind.name)).cloned().collect();
         if let Source::Host(path) = &directory.source {
             for entry in fs::read_dir(path)? {
                 names.push(entry?.file_name().into_vec());

@@ -81,7 +81,10 @@ impl Disk {
     }
 
     /// Makes everything durable, as `sync(2)` does.
-    pub(in crate::linux) fn sync(&self) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// Fails if the host cannot read a mapped file.
+    pub fn sync(&self) -> io::Result<()> {
         self.commit_until(self.sequence.now());
         self.own_files().iter().try_for_each(|(_, inode)| contents(inode).sync())
     }

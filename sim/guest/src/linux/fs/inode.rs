@@ -32,6 +32,14 @@ pub struct Inode {
     pub failed_syncs: AtomicU64,
     /// Each directory and name that the file has, oldest first. A removed file keeps its last ones.
     pub(super) places: Mutex<Vec<(Weak<Inode>, Vec<u8>)>>,
+    pub(super) mount_point: Mutex<Option<MountPoint>>,
+}
+
+/// The place of a volume in the container that has last run with it.
+pub(super) struct MountPoint {
+    pub place: (Weak<Inode>, Vec<u8>),
+    /// Keeps the directories above that place alive, so that a power loss can still name the volume's files.
+    pub _root: Arc<Inode>,
 }
 
 pub enum Kind {
@@ -162,6 +170,7 @@ impl Inode {
             attributes: Mutex::default(),
             failed_syncs: 0.into(),
             places: Mutex::default(),
+            mount_point: Mutex::default(),
         })
     }
 

@@ -6,8 +6,10 @@ use std::{
     net::Ipv4Addr,
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
     path::Path,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicU64},
 };
+
+use detcd_disk::Sequence;
 
 use super::{
     Disk,
@@ -16,12 +18,13 @@ use super::{
     mounts::Mount,
 };
 use crate::{
-    ASSERTIONS, HOME, HostFiles, Installation, Machine, Output,
+    ASSERTIONS, Domains, HOME, HostFiles, Installation, Machine, Output,
     command::GUEST_ID,
     image::normalize,
     linux::{abi::Answer, clock::TimeFormat},
 };
 
+const ROOT_INODE: u64 = 2;
 const NOBODY_ID: u32 = 65_534;
 /// The directories that begin empty, and that all users may write.
 const TEMPORARY: [&str; 5] = ["/tmp", "/var/tmp", "/dev/shm", "/run", "/run/lock"];
@@ -42,6 +45,19 @@ const LINKS: [(&str, &str); 4] = [
     ("/dev/stderr", "/proc/self/fd/2"),
 ];
 
+/// The counters that machines must share, so that a volume can move from one to another.
+#[derive(Clone)]
+pub struct Volumes {
+    pub(super) inodes: Arc<AtomicU64>,
+    pub(super) sequence: Sequence,
+}
+
+impl Default for Volumes {
+    fn default() -> Volumes {
+        Volumes { inodes: Arc::new((ROOT_INODE + 1).into()), sequence: Sequence::default() }
+    }
+}
+
 pub(super) fn is_in_memory(path: &Path) -> bool {
     Mount::of(path.as_os_str().as_bytes()).is_in_memory()
 }
@@ -56,7 +72,14 @@ impl Disk {
     /// # Errors
     /// Fails if one of the installation's files cannot be read.
     pub fn new(installation: &Installation, host_files: HostFiles) -> io::Result<Disk> {
-        const ROOT_INODE: u64 = 2;
+        Disk::sharing(&Volumes::default(), installation, host_files)
+    }
+
+    /// Like [`Disk::new`], for a machine that can mount the volumes of other machines with the same `volumes`.
+    ///
+    /// # Errors
+    /// Fails if one of the installation's files cannot be read.
+    pub fn sharing(volumes: &Volumes, installation: &Installation, host_files: HostFiles) -> io::Result<Disk> {
         let (source, owner) = match installation.image {
             Some(_) => (Source::Image("/".into()), 0),
             None => (Source::Host("/".into()), installation.user.uid),
@@ -72,14 +95,17 @@ impl Disk {
             seed: installation.seed,
             exposed: Arc::default(),
             host_files,
-            inodes: Arc::new((ROOT_INODE + 1).into()),
+            inodes: volumes.inodes.clone(),
             used_bytes: Arc::default(),
             installation: Arc::new(installation.clone()),
             journal: Arc::default(),
             file_system: installation.file_system,
-            sequence: Default::default(),
+            sequence: volumes.sequence.clone(),
             commits: Arc::default(),
+            binds: Arc::default(),
+            attached: Arc::default(),
         };
+        disk.commit_until(disk.sequence.now());
         disk.install_system();
         disk.install_files(|_| true).and(Ok(disk))
     }
@@ -127,23 +153,24 @@ impl Disk {
     /// Writes the files in `/etc` that describe the machine, as a container's runtime does at each start.
     pub(in crate::linux) fn configure(&self, machine: &dyn Machine, name_server: Ipv4Addr) -> Answer<()> {
         let hosts: String = machine.hosts().iter().map(|(name, address)| format!("{address} {name}\n")).collect();
+        let Domains { own_name, search } = machine.domains();
+        let own = own_name.as_ref().map(|own| format!("{} {own} {}\n", machine.address(), machine.name()));
+        let search = (!search.is_empty()).then(|| format!("search {}\noptions ndots:5\n", search.join(" ")));
         let files = [
-            ("/etc/hosts", format!("127.0.0.1 localhost\n{hosts}")),
+            ("/etc/hosts", format!("127.0.0.1 localhost\n{}{hosts}", own.unwrap_or_default())),
             ("/etc/hostname", format!("{}\n", machine.name())),
             ("/etc/machine-id", format!("{:032x}\n", self.seed)),
-            ("/etc/resolv.conf", format!("nameserver {name_server}\n")),
+            ("/etc/resolv.conf", format!("nameserver {name_server}\n{}", search.unwrap_or_default())),
         ];
         files.into_iter().try_for_each(|(path, text)| self.write_text(path.as_ref(), &text))?;
         if self.image.is_some() {
             return Ok(());
         }
+        let [uid, gid] = if self.owner.uid == 0 { [GUEST_ID; 2] } else { [self.owner.uid, self.owner.gid] };
         let accounts = [
             ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n".to_owned()),
-            (
-                "/etc/passwd",
-                system_accounts("/etc/passwd") + &format!("guest:x:{GUEST_ID}:{GUEST_ID}::{HOME}:/bin/sh\n"),
-            ),
-            ("/etc/group", system_accounts("/etc/group") + &format!("guest:x:{GUEST_ID}:\n")),
+            ("/etc/passwd", system_accounts("/etc/passwd") + &format!("guest:x:{uid}:{gid}::{HOME}:/bin/sh\n")),
+            ("/etc/group", system_accounts("/etc/group") + &format!("guest:x:{gid}:\n")),
         ];
         Ok(accounts.into_iter().try_for_each(|(path, text)| self.write_text(path.as_ref(), &text))?)
     }
@@ -203,7 +230,7 @@ impl Disk {
         let path = Path::new(OsStr::from_bytes(path));
         let Installation { image, mounts, directory, .. } = &*self.installation;
         let is_of_system = ["/usr", "/lib", "/opt"].iter().any(|system| path.starts_with(system));
-        let is_own = image.is_some() || path.starts_with(HOME) || path.starts_with(directory);
+        let is_own = image.is_some() || !self.binds.is_empty() || path.starts_with(HOME) || path.starts_with(directory);
         (is_own && !is_of_system) || mounts.iter().any(|(to, _)| path.starts_with(to))
     }
 

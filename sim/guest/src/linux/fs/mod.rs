@@ -7,7 +7,8 @@
 //! `inode` is a file of any type, and `contents` has the bytes of a regular one. `directory` finds, adds and removes
 //! names, and `resolve` follows paths. `layout` creates the files that a machine has in place of the host's, and
 //! `mounts` lists its file systems. `shadow` knows which bytes of a file are durable, and `names` which names are.
-//! `durability` decides what a sync and the passing of time save, and `power` undoes the rest.
+//! `durability` decides what a sync and the passing of time save, and `power` undoes the rest. `volumes` has the
+//! files that containers mount.
 mod contents;
 mod directory;
 mod durability;
@@ -20,6 +21,7 @@ mod power;
 mod real_states;
 mod resolve;
 mod shadow;
+mod volumes;
 
 use std::{
     collections::BTreeSet,
@@ -38,11 +40,17 @@ pub use self::{
     directory::{Entry, disk_path, join},
     durability::BegunSync,
     inode::{Credentials, Device, EXECUTE, Ids, Inode, Kind, READ, Status, Time, WRITE},
+    layout::Volumes,
     mounts::Mount,
     resolve::{Follow, Generated, Generator, Resolver},
     shadow::{SyncScope, data_within},
+    volumes::{OutsideEvent, Volume},
 };
-use self::{durability::Commits, names::NameChange};
+use self::{
+    durability::Commits,
+    names::NameChange,
+    volumes::{Attached, Bind},
+};
 use super::clock::TimeFormat;
 use crate::{Account, FileSystem, HostFiles, Image, Installation};
 
@@ -70,6 +78,8 @@ pub struct Disk {
     /// Orders the changes of all files and names.
     sequence: Sequence,
     commits: Arc<Mutex<Commits>>,
+    binds: Arc<[Bind]>,
+    attached: Arc<Mutex<Attached>>,
 }
 
 impl Disk {

@@ -69,6 +69,7 @@ impl Disk {
     pub(super) fn own_files(&self) -> Vec<(String, Arc<Inode>)> {
         let mut files = BTreeMap::new();
         let mut next = vec![self.root.clone()];
+        next.extend(self.attached.lock().volumes.values().cloned());
         while let Some(inode) = next.pop() {
             if let Ok(directory) = inode.directory() {
                 next.extend(directory.entries.values().flatten().cloned());

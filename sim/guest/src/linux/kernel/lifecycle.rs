@@ -174,6 +174,7 @@ impl Kernel {
         if self.pid == self.first {
             self.exit = Some(exit);
         }
+        self.end_spawned(exit);
         self.hand_over_children(process.identity);
         let zombie = Zombie {
             identity: process.identity,

@@ -2,12 +2,12 @@
 //!
 //! `process` and `thread` hold the state of each, `lifecycle` creates and ends them, and `exec` loads programs.
 //! `memory` accesses the current process's memory, `open` its paths and descriptors, and `disk` the stored files.
-//! `signals` sends signals, and `handlers` runs their handlers. `futex` and `timers` wake threads. `proc` generates
-//! `/proc` and `/sys`, and `post_mortem` describes crashes.
+//! `signals` sends signals and runs their handlers. `futex` and `timers` wake threads. `proc` generates
+//! `/proc` and `/sys`, and `post_mortem` describes crashes. `containers` runs the containers of a pod.
+mod containers;
 mod disk;
 mod exec;
 mod futex;
-mod handlers;
 mod lifecycle;
 mod memory;
 mod open;
@@ -33,7 +33,6 @@ use rand_xoshiro::{
     rand_core::{RngCore, SeedableRng},
 };
 
-use self::futex::Futexes;
 pub use self::{
     exec::Invocation,
     futex::{ALL_BITS, Scope},
@@ -44,6 +43,7 @@ pub use self::{
     process::{Action, Change, Identity, Limit, PidFd, Process, Settings, SignalTimer, TimerId, Zombie},
     thread::{AltStack, Call, OnSignal, SplitUpdate, Thread},
 };
+use self::{futex::Futexes, process::Spawned};
 use super::{
     abi::{Answer, Errno, Fd, Flags, Halt, Pid, Refused},
     clock::{Clock, ClockKind},
@@ -53,7 +53,7 @@ use super::{
     net::{NAME_SERVER, Network},
     tracee::{Tracee, Vdso, check_host, prepare_host},
 };
-use crate::{ASSERTIONS, Command, Control, Error, Exit, Machine, Output};
+use crate::{ASSERTIONS, Command, Control, Error, Exit, Machine, Output, Part};
 
 /// The parent of the first process and of all orphans. It is no real process, and reaps its children at once.
 pub const INIT: Pid = 1;
@@ -76,6 +76,7 @@ const VARIABLES: [(&str, &str); 9] = [
 pub struct Kernel {
     pub machine: Rc<dyn Machine>,
     pub control: Control,
+    /// The files of the machine, as the current process sees them.
     pub disk: Disk,
     pub network: Rc<Network>,
     pub vdso: Rc<Vdso>,
@@ -87,6 +88,9 @@ pub struct Kernel {
     pub zombies: BTreeMap<Pid, Zombie>,
     /// The process that the command has started.
     pub first: Pid,
+    /// Whether the machine has a first process. Otherwise it runs containers.
+    pub has_command: bool,
+    spawned: Vec<Rc<Spawned>>,
     /// The exit status of the first process, once it has ended. The whole machine then stops.
     pub exit: Option<Exit>,
     last_id: Pid,
@@ -128,9 +132,9 @@ pub struct Segment {
 }
 
 impl Kernel {
-    /// Starts a machine with its first process.
+    /// Starts a machine with its first process, if it has a command.
     pub fn boot(
-        command: &Command,
+        command: Option<&Command>,
         disk: Disk,
         machine: Rc<dyn Machine>,
         control: Control,
@@ -152,6 +156,8 @@ impl Kernel {
             processes: BTreeMap::new(),
             zombies: BTreeMap::new(),
             first,
+            has_command: command.is_some(),
+            spawned: Vec::new(),
             exit: None,
             last_id: first,
             pid: first,
@@ -172,8 +178,13 @@ impl Kernel {
             crash_ns: None,
         };
         kernel.clock.follow(&*kernel.machine);
-        match kernel.start_first_process(command) {
-            Ok(()) => Ok(kernel),
+        command.map_or(Ok(()), |command| kernel.start(command, None)).and(Ok(kernel))
+    }
+
+    /// Starts a process without a parent. It gets the id of the current process, which must be free.
+    fn start(&mut self, command: &Command, spawned: Option<Rc<Spawned>>) -> Result<(), Error> {
+        match self.try_to_start(command, spawned) {
+            Ok(()) => Ok(()),
             Err(Halt::Broken(error)) => Err(*error),
             Err(Refused(libc::ENOEXEC)) => {
                 Err(Error::Start("it is a program with 32 bits; build it for x86-64".into()))
@@ -181,15 +192,17 @@ impl Kernel {
             Err(Errno(number) | Refused(number)) => {
                 check_host()?;
                 let explain =
-                    if kernel.disk.image.is_some() { exec::explain_failure_in_image } else { exec::explain_failure };
+                    if self.disk.image.is_some() { exec::explain_failure_in_image } else { exec::explain_failure };
                 Err(Error::Start(explain(&command.program, number)))
             }
             Err(Halt::Wait) => unreachable!("a start never waits"),
         }
     }
 
-    fn start_first_process(&mut self, command: &Command) -> Answer<()> {
-        self.disk.configure(&*self.machine, *NAME_SERVER.ip())?;
+    fn try_to_start(&mut self, command: &Command, spawned: Option<Rc<Spawned>>) -> Answer<()> {
+        if spawned.as_ref().is_none_or(|spawned| spawned.part == Part::Main) {
+            self.disk.configure(&*self.machine, *NAME_SERVER.ip())?;
+        }
         let path = command.program.as_os_str().as_bytes();
         let args: Vec<_> =
             [path].into_iter().chain(command.args.iter().map(|arg| arg.as_bytes())).map(Vec::from).collect();
@@ -200,12 +213,14 @@ impl Kernel {
         let folders = env[&b"PATH"[..]];
         let env: Vec<_> = env.into_iter().map(|(name, value)| [name, b"=", value].concat()).collect();
         args.iter().chain(&env).for_each(|text| self.disk.expose(text));
-        let settings = Settings::new(Credentials::of(&self.disk.owner), self.disk.directory_at(&self.disk.directory));
+        let groups = spawned.as_ref().map(|spawned| spawned.container.groups.clone()).unwrap_or_default();
+        let user = Credentials { groups, ..Credentials::of(&self.disk.owner) };
+        let settings = Settings { spawned, ..Settings::new(user, self.disk.directory_at(&self.disk.directory)) };
         let path = self.find_program(path, folders, &settings)?;
         let entry = self.resolver_for(&settings).resolve(&settings.directory, &path, Follow::Always)?;
         let (image, thread) = self.load(Invocation { entry, path, args, env }, &settings)?;
-        let identity = Identity { pid: self.first, parent: INIT, group: self.first, session: INIT };
-        self.processes.insert(self.first, Process::new(identity, image, settings, thread, self.clock.now_ns));
+        let identity = Identity { pid: self.pid, parent: INIT, group: self.pid, session: INIT };
+        self.processes.insert(self.pid, Process::new(identity, image, settings, thread, self.clock.now_ns));
         self.open(Fd::CWD, b"/dev/null", Flags::NONE, 0)?;
         for output in [Output::Stdout, Output::Stderr] {
             let inode = self.create_inode(Kind::Device(Device::Output(output)), libc::S_IFIFO | 0o666);

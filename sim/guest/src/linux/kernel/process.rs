@@ -11,11 +11,11 @@ use super::{
     thread::Thread,
 };
 use crate::{
-    Exit,
+    Child, Container, Exit, Output, Part,
     linux::{
         abi::{Pid, bits_if},
         code::Code,
-        files::{Descriptors, Object, Timer},
+        files::{Descriptors, Lines, Object, PipeEnd, Timer},
         fs::{Credentials, Inode},
         tracee::Tracee,
         wait::{Events, READABLE, WaitQueue, Wakeup},
@@ -78,6 +78,8 @@ pub struct Image {
 /// What a child inherits from its parent.
 #[derive(Clone)]
 pub struct Settings {
+    /// Set if the process runs in a container.
+    pub spawned: Option<Rc<Spawned>>,
     pub user: Credentials,
     pub directory: Arc<Inode>,
     pub umask: u32,
@@ -90,6 +92,17 @@ pub struct Settings {
     pub actions: [Action; SIGNAL_MAX as usize + 1],
     /// The options of `prctl(2)` that were set, by the number of the request that sets them.
     pub options: BTreeMap<i32, u64>,
+}
+
+/// A process that the simulator has started in a container, and what its descendants share with it.
+pub struct Spawned {
+    pub pid: Pid,
+    pub container: Container,
+    pub part: Part,
+    pub child: Child,
+    pub outputs: [Rc<Lines>; Output::ALL.len()],
+    /// The writing end of its standard input, until that is closed.
+    pub input: RefCell<Option<PipeEnd>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -191,6 +204,7 @@ impl Settings {
         limits[libc::RLIMIT_NOFILE as usize] = Limit { soft: 4096, hard: 65_536 };
         let actions = [Action::default(); _];
         Settings {
+            spawned: None,
             user,
             directory,
             umask: 0o022,

@@ -85,7 +85,7 @@ impl Socket {
                 sent.map_err(|error| Errno(number_of(&error)))?;
             }
             (from, to) if to == dns::NAME_SERVER.into() => {
-                if let Some(bytes) = dns::answer(&packet.bytes, &network.machine.hosts()) {
+                if let Some(bytes) = dns::answer(&packet.bytes, &*network.machine) {
                     network.deliver_udp(to, from, Packet { bytes, ..Packet::default() });
                 }
             }

@@ -15,7 +15,7 @@ pub fn check_current(kernel: &Kernel) {
 
 /// Checks all processes. The time for this grows with the number of threads and descriptors.
 pub fn check_all(kernel: &Kernel) {
-    let is_running = kernel.processes.contains_key(&kernel.first);
+    let is_running = !kernel.has_command || kernel.processes.contains_key(&kernel.first);
     assert_eq!(is_running, kernel.exit.is_none(), "a machine runs exactly as long as its first process");
     let mut ids: BTreeSet<_> = kernel.zombies.keys().copied().collect();
     for (pid, process) in &kernel.processes {

@@ -23,7 +23,7 @@ use super::{
     abi::{Errno, Halt, Pid, Refused},
     calls,
     clock::{ClockKind, Deadline, STEP_NS},
-    kernel::{INIT, Kernel, OnSignal, Process, SigInfo, Thread},
+    kernel::{Kernel, OnSignal, Process, Thread},
 };
 use crate::{Error, Exit, Options};
 
@@ -100,11 +100,13 @@ impl Scheduler {
         let machine_ns = kernel.clock.follow(&*kernel.machine);
         kernel.forget_old_crash();
         for (pid, signal) in kernel.control.take_signals(cx.waker()) {
-            kernel.send_signal(
-                pid.unwrap_or(kernel.first),
-                None,
-                SigInfo::from_process(signal, libc::SI_USER, INIT, 0),
-            );
+            match pid {
+                Some(pid) => kernel.signal_from_outside(pid, signal),
+                None => kernel.signal_main_processes(signal),
+            }
+        }
+        if !kernel.has_command {
+            kernel.serve_containers()?;
         }
         while self.kernel.clock.now_ns <= machine_ns && self.kernel.exit.is_none() {
             self.kernel.network.refresh(cx.waker());
@@ -178,6 +180,7 @@ impl Scheduler {
 
     /// Answers the call of the current thread, and runs the thread up to its next stop.
     fn step(&mut self) -> Result<(), Error> {
+        self.kernel.enter_container();
         if let Some(signal) = self.kernel.process().fatal_signal {
             self.kernel.end_process(Exit::Signal(signal));
             return Ok(());

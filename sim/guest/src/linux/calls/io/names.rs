@@ -69,7 +69,7 @@ pub fn renameat2(kernel: &mut Kernel, old_at: Fd, old: Address, new_at: Fd, new:
     let old = kernel.entry_at(old_at, old, Follow::Never)?;
     let new = kernel.entry_at(new_at, new, Follow::Never)?;
     ensure(Mount::of(&old.directory.path()) == Mount::of(&new.directory.path()), libc::EXDEV)?;
-    ensure(!old.is_dots() && !new.is_dots(), libc::EBUSY)?;
+    ensure(![&old, &new].iter().any(|entry| entry.is_dots() || kernel.disk.is_mount_point(entry)), libc::EBUSY)?;
     let moved = old.existing()?;
     ensure(new.inode.is_none() || !flags.has(libc::RENAME_NOREPLACE as i32), libc::EEXIST)?;
     let swapped = exchanges.then(|| new.existing()).transpose()?;
@@ -108,6 +108,7 @@ pub fn unlinkat(kernel: &mut Kernel, at: Fd, path: Address, flags: Flags) -> Ans
     let inode = entry.existing()?;
     entry.may_be_changed_by(kernel.user())?;
     expect_removable(kernel, &inode, is_directory)?;
+    ensure(!kernel.disk.is_mount_point(&entry), libc::EBUSY)?;
     kernel
         .change_name(DiskOpKind::Remove, &entry, |kernel| kernel.disk.unlink(&entry, &inode, kernel.clock.wall_ns()))?;
     notify_unlinked(kernel, &inode);

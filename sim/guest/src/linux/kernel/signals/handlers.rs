@@ -3,7 +3,7 @@
 //! ```text
 //! | return address | ucontext: flags, link, stack, registers, mask | siginfo | vector registers | red zone |
 //! ```
-use super::{
+use crate::linux::kernel::{
     Kernel,
     pending::{SigInfo, UNBLOCKABLE, bit},
     process::Action,

@@ -1,6 +1,8 @@
 //! Sends signals, and takes their default actions. See `signal(7)`.
 //!
 //! The real process never gets a signal. A signal reaches a thread when the thread next runs.
+mod handlers;
+
 use super::{
     Kernel,
     pending::{SigInfo, SignalSet, UNBLOCKABLE, bit},

@@ -1,4 +1,6 @@
 //! Gives a guest the clocks and the network of its machine.
+mod tls;
+
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
@@ -12,9 +14,11 @@ use std::{
     time::Duration,
 };
 
-use detcd_guest::{Clocks, Datagram, KeepAlive, Listener, Machine, Output, Payload, Storage, Stream, SystemCall};
+use detcd_guest::{
+    Clocks, Datagram, Domains, KeepAlive, Listener, Machine, Output, Payload, Record, Storage, Stream, SystemCall,
+};
 use detcd_history::{Event, Host as Peer, ProgramEvent, Text};
-use detcd_kubernetes::{self as kubernetes, Balancer};
+use detcd_kubernetes::{self as kubernetes, Balancer, Services};
 use detcd_node::runtime::host::Clock;
 use detcd_sim_core::{monitor::recorder::Recorder, scenario::programs::ProgramOptions};
 use detcd_world::{
@@ -22,11 +26,13 @@ use detcd_world::{
     clock::SimClock,
     executor::SimTime,
     net::{self, Backoff, ProcessNet, SimListener},
+    seed::Seed,
 };
 use futures::{FutureExt, future::LocalBoxFuture};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use self::tls::Terminated;
 use super::{
     calls::{Calls, Observed},
     disk::GuestDisk,
@@ -39,6 +45,16 @@ const DECADE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The name and the address of each machine of a run. A test may add machines while guests run.
 pub type Hosts = Arc<Mutex<Vec<(String, Ipv4Addr)>>>;
+
+/// The names by which a machine knows itself and others, besides [`Hosts`].
+#[derive(Clone)]
+pub struct Naming {
+    pub hostname: String,
+    pub domains: Domains,
+    pub aliases: Vec<(String, Ipv4Addr)>,
+    /// Set if the run has pods.
+    pub services: Option<Services>,
+}
 
 /// The environment of a guest. It lasts from one start of the program until the program ends.
 pub struct Host {
@@ -53,6 +69,7 @@ pub struct Host {
     pub is_server: Arc<AtomicBool>,
     pub startup: Startup,
     pub hosts: Hosts,
+    pub naming: Naming,
     pub calls: Calls,
     pub balancer: Balancer,
     /// The number of this start of the program, counted from 1.
@@ -67,17 +84,27 @@ pub struct Host {
 /// A callback that gets each line that a guest prints.
 type Print = dyn Fn(Output, u64, &str);
 
-/// Fails unless the address is in the subnet of the members or in that of the programs.
-fn check_route(to: SocketAddrV4) -> io::Result<()> {
-    match to.ip().octets() {
-        [10, 0, 0 | 1, _] => Ok(()),
-        _ => Err(io::ErrorKind::NetworkUnreachable.into()),
+impl Host {
+    /// Fails unless the address is in the subnet of the members, of the programs or of the pods.
+    fn check_route(&self, to: SocketAddrV4) -> io::Result<()> {
+        match to.ip().octets() {
+            [10, 0, 0 | 1, _] => Ok(()),
+            _ if self.naming.services.is_some() && kubernetes::is_pod_address(*to.ip()) => Ok(()),
+            _ => Err(io::ErrorKind::NetworkUnreachable.into()),
+        }
+    }
+
+    /// Returns the address that a connection from this port really goes to.
+    fn route(&self, port: u16, to: SocketAddrV4) -> io::Result<SocketAddrV4> {
+        let choice = Seed(self.number).child("endpoint", port.into()).0;
+        let to = self.naming.services.as_ref().map_or(Ok(to), |services| services.route(to, choice))?;
+        self.check_route(to).and(Ok(to))
     }
 }
 
 impl Machine for Host {
     fn name(&self) -> &str {
-        &self.name
+        &self.naming.hostname
     }
 
     fn address(&self) -> Ipv4Addr {
@@ -85,7 +112,15 @@ impl Machine for Host {
     }
 
     fn hosts(&self) -> Vec<(String, Ipv4Addr)> {
-        self.hosts.lock().clone()
+        [&self.naming.aliases[..], &self.hosts.lock()].concat()
+    }
+
+    fn domains(&self) -> &Domains {
+        &self.naming.domains
+    }
+
+    fn records(&self, name: &str) -> Vec<Record> {
+        self.naming.services.iter().flat_map(|services| services.records(name, &self.hosts.lock())).collect()
     }
 
     fn clocks(&self) -> Clocks {
@@ -115,21 +150,25 @@ impl Machine for Host {
     fn connect(&self, port: u16, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
         let net = self.net.clone();
         let calls = self.calls.clone();
+        let routed = self.route(port, to);
+        let has_tls = routed.as_ref().is_ok_and(|routed| *routed == kubernetes::SECURE_ADDRESS);
         // As with a Service in Kubernetes, the connection goes directly to the server that the balancer chooses.
-        let server = (to == kubernetes::ADDRESS).then(|| self.balancer.choose(self.number + self.start));
+        let server = (has_tls || to == kubernetes::ADDRESS).then(|| self.balancer.choose(self.number + self.start));
+        let has_pods = self.naming.services.is_some();
         let connect = async move {
-            let is_to_store = server.is_some() || to.port() == CLIENT_PORT;
+            let is_to_store = server.is_some() || (to.port() == CLIENT_PORT && !has_pods);
             let record = |error: &io::Error| calls.not_connected(&to.to_string(), error, is_to_store);
-            check_route(to).inspect_err(record)?;
+            let routed = routed.inspect_err(record)?;
             let server = server.transpose().inspect_err(record)?;
-            let address = server.as_ref().map_or(to, |server| server.address);
+            let address = server.as_ref().map_or(routed, |server| server.address);
             let stream = net.connect_from(port, ((*address.ip()).into(), address.port())).await.inspect_err(record)?;
             let observed = match (server, host_of(stream.peer())) {
                 (Some(server), _) => calls.observe_kubernetes(stream, &server.name),
                 (None, Peer::Node(node)) if to.port() == CLIENT_PORT => calls.observe(stream, node),
                 _ => calls.observe_end(stream, &to.to_string()),
             };
-            Ok(Connection::boxed(observed, to))
+            let connection = Connection::boxed(observed, to);
+            Ok(if has_tls { Terminated::boxed(connection) } else { connection })
         };
         connect.boxed_local()
     }
@@ -139,7 +178,7 @@ impl Machine for Host {
     }
 
     fn send(&self, Datagram { from, to, payload }: Datagram) -> io::Result<()> {
-        check_route(to)?;
+        self.check_route(to)?;
         let data = match payload {
             Payload::Data(data) => Some(data),
             Payload::PortUnreachable => None,
