@@ -181,6 +181,14 @@ const COMPATIBILITY: &[Task] = &[
         also_needs: &["patch for --fixed"],
     },
     Task {
+        name: "pods",
+        script: "tests/ecosystem/guests/run_pods.py",
+        summary: "Tests pods that run: the kubelet, webhooks, RBAC, client libraries and two public operators",
+        takes: "about 8 min, the first time 25",
+        programs: &["python3", "go", "micromamba", "java", "mvn", "npm"],
+        also_needs: &[],
+    },
+    Task {
         name: "stores",
         script: "tests/ecosystem/guests/power_losses.py",
         summary: "Cuts the power of nine stores and of the detcd daemon in the simulation",
@@ -347,11 +355,12 @@ mod tests {
     use super::*;
 
     /// Scripts, or folders of scripts, that are not tasks because only a script, a test, cargo or dpkg starts them.
-    const PARTS: [&str; 18] = [
+    const PARTS: [&str; 19] = [
         ".ci/rustc",
         "deploy/debian",
         "deploy/image-files",
         "examples/compose/orders.sh",
+        "examples/kubernetes",
         "examples/python",
         "sim/src/init/templates",
         "examples/stores",

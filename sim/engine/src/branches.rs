@@ -50,7 +50,7 @@ struct Tree {
     variants: Variants,
     shared: Arc<Mutex<Shared>>,
     report: Report,
-    /// Whether failing runs and a sample of the others are made again from the start.
+    /// Whether a failure under the rules of POSIX is tried again under those of ext4.
     repeats: bool,
 }
 
@@ -73,12 +73,9 @@ impl Tree {
             spins::remember(&plan, &run);
         }
         if self.repeats {
-            repetition::complete(&mut run, &plan, &|_| {});
+            run.fails_on_ext4 = repetition::fails_on_ext4(&run, &plan, &|_| {});
         }
-        // If the run from the start differs, that one counts, and the caller makes it.
-        if run.undecided(repetition::REPETITION).is_none() {
-            (self.report)(number, &run);
-        }
+        (self.report)(number, &run);
         if run.is_thread_lost() {
             process::exit(0); // The simulation's thread cannot be ended in any other way.
         }

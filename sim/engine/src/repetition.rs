@@ -27,19 +27,14 @@ const CAUSES: &str = "The usual cause is a file of your computer that changes du
 /// of the report says whether the two runs matched.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     let mut run = runner::run(plan, progress);
-    complete(&mut run, plan, progress);
+    confirm(&mut run, plan, |plan| runner::run(plan, progress));
+    run.fails_on_ext4 = fails_on_ext4(&run, plan, progress);
     run
-}
-
-/// Adds what further runs show about this one.
-pub(crate) fn complete(run: &mut Run, plan: &Plan, progress: &dyn Fn(Duration)) {
-    confirm(run, plan, |plan| runner::run(plan, progress));
-    run.fails_on_ext4 = fails_on_ext4(run, plan, progress);
 }
 
 /// If a run has failed after a power loss under the rules of POSIX, tries its faults under those of ext4: as they are,
 /// with other random losses, and with power losses that take all they can.
-fn fails_on_ext4(run: &Run, plan: &Plan, progress: &dyn Fn(Duration)) -> Option<bool> {
+pub(crate) fn fails_on_ext4(run: &Run, plan: &Plan, progress: &dyn Fn(Duration)) -> Option<bool> {
     let is_loss = |stamped: &Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Lost { .. }, .. });
     let has_failed = |run: &Run| run.has_violation() || run.abort.as_ref().is_some_and(|it| !it.is_thread_lost());
     let is_strict = plan.scenario.disk.file_system != FileSystem::Ext4;

@@ -51,7 +51,7 @@ impl Cache {
     pub fn name_of(&self, object: &Object) -> String {
         let name = object.name();
         let [resource, _, own] = parts(&name);
- let namespace = parts(&object.key)[1];
+        let namespace = parts(&object.key)[1];
         match self.0.lock().namespaces.get(&format!("namespaces/{namespace}")).filter(|_| !own.is_empty()) {
             Some(stable) => format!("{resource}/{}/{own}", parts(stable)[1]),
             None => name,

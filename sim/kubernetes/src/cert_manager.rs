@@ -81,6 +81,7 @@ impl CertManager {
         let spec = &certificate["spec"];
         let subject = Subject {
             common_name: spec["commonName"].as_str().unwrap_or(name_of(certificate)),
+            organization: spec["subject"]["organizations"][0].as_str(),
             hosts: [texts(&spec["dnsNames"]), texts(&spec["ipAddresses"])].concat(),
             uris: texts(&spec["uris"]),
             is_authority: spec["isCA"] == true,

@@ -46,8 +46,12 @@ impl RunProgress<'_> {
         let programs = &self.plan.scenario.programs;
         let is_starting =
             !programs.is_empty() && now < if programs.kubernetes.is_some() { KUBERNETES_START } else { PROGRAMS_START };
-        let left = time_left(elapsed, now, self.total).filter(|_| !is_starting);
+        let left = time_left(elapsed, now, self.total).filter(|_| !is_starting && now <= self.total);
         let mut text = format!("{:.1} s of {:.1} s simulated", now.as_secs_f64(), self.total.as_secs_f64());
+        if now > self.total {
+            // The length of a set-up is not known in advance.
+            text = format!("{:.1} s simulated", now.as_secs_f64());
+        }
         text.extend(left.map(|left| format!(", about {} left", rounded(left))));
         match self.printed_at.get() {
             None if !self.is_silent && left.is_some_and(|left| left >= LONG) => {

@@ -31,6 +31,8 @@ use crate::sweeps::{Batches, Inputs, Row, Totals, publish, rows, terminal};
 
 /// One run in this many is executed twice, to check that it is deterministic.
 const REPEATED: u64 = 20;
+/// One branch in this many is also made from the start, which takes about five times as long.
+const BRANCHES_REPEATED: u64 = 50;
 /// The names of TOML files that may lie next to scenarios without being scenarios. Any other TOML file must be a
 /// scenario, so that none is left out unnoticed.
 const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust-toolchain"];
@@ -135,6 +137,8 @@ impl FromStr for Shard {
 
 /// A scenario and a seed.
 type Item = (PathBuf, u64);
+/// The failures of each scenario that a branch and its run from the start have both shown.
+type Confirmed = Mutex<BTreeSet<(PathBuf, Failure)>>;
 
 pub fn main(args: &Args) -> u8 {
     let args = &Args { scenarios: args.scenarios.iter().flat_map(|path| scenarios_of(path)).collect(), ..args.clone() };
@@ -217,7 +221,8 @@ fn sweep(args: &Args, searches: BTreeSet<PathBuf>) -> Result<u8, String> {
         Mutex::new(Sweep { args, saved_runs: saved_runs.clone(), results, totals, progress, write_error: None });
     // Ctrl-C also ends the runs in progress, which must not count as failures.
     let add = |summary| !is_interrupted() && sweep.lock().add(summary) && has_time();
-    let work = |(scenario, seeds): &(PathBuf, Vec<u64>)| run(args, &saved_runs, scenario, seeds, add);
+    let confirmed = Mutex::default();
+    let work = |(scenario, seeds): &(PathBuf, Vec<u64>)| run(args, &saved_runs, scenario, seeds, &confirmed, add);
     let report_so_far = || {
         bar.finish_and_clear();
         // Ignore write errors, because Ctrl-C may also have killed the process that reads this output.
@@ -293,17 +298,55 @@ fn is_planned(args: &Args, seeds: Seeds, summary: &Summary) -> bool {
 }
 
 /// Executes these runs of a scenario, and saves those that do not hold. Returns false once `add` has.
-fn run(args: &Args, saved_runs: &Path, scenario: &Path, seeds: &[u64], add: impl Fn(Summary) -> bool) -> bool {
+fn run(
+    args: &Args,
+    saved_runs: &Path,
+    scenario: &Path,
+    seeds: &[u64],
+    confirmed: &Confirmed,
+    add: impl Fn(Summary) -> bool,
+) -> bool {
     let options = vec!["--host-files".into(), "--runs".into(), saved_runs.into()];
     let job =
         |seed: &u64| Job { scenario: scenario.to_owned(), seed: *seed, bug: args.inject_bug, options: options.clone() };
     let jobs = Vec::from_iter(seeds.iter().map(job));
-    branches::run_all(&jobs, |number, result, origin| add(confirm(&jobs[number], result, origin)))
+    branches::run_all(&jobs, |number, result, origin| {
+        let job = &jobs[number];
+        add(match (result, origin) {
+            (Ok(branch), Origin::Branch) if is_trusted(job, &branch, confirmed) => branch,
+            (_, Origin::Branch) => confirm(job, job.run()),
+            (result, Origin::Start) => confirm(job, result),
+        })
+    })
+}
+
+/// Compares the first branch with each failure, and a sample of the others, with the same run made from the start.
+fn is_trusted(job: &Job, branch: &Summary, confirmed: &Confirmed) -> bool {
+    let failure = branch.failures.first().filter(|_| branch.result == RunResult::Violated);
+    let failure = failure.map(|failed| (job.scenario.clone(), failed.failure.clone()));
+    let is_new = failure.as_ref().is_some_and(|failure| !confirmed.lock().contains(failure));
+    if !is_new && !is_drawn(branch, BRANCHES_REPEATED) {
+        return true;
+    }
+    let is_same = repeat(job, branch).is_ok_and(|again| again.hash == branch.hash);
+    confirmed.lock().extend(failure.filter(|_| is_same));
+    if !is_same && !is_interrupted() {
+        eprintln!("{}: the branch of seed {} does not repeat, so it is run from the start", program::name(), job.seed);
+    }
+    is_same
+}
+
+fn is_drawn(summary: &Summary, one_in: u64) -> bool {
+    Seed(summary.seed).child(&summary.scenario, 0).0.is_multiple_of(one_in)
+}
+
+fn repeat(Job { scenario, seed, bug, .. }: &Job, first: &Summary) -> Result<Summary, String> {
+    try_with(scenario, *seed, *bug, &[&["--repeat-spins".to_owned()], &first.spins[..]].concat())
 }
 
 /// Returns the summary of a run. One run in [`REPEATED`] is executed a second time, and both executions must be
-/// identical. A sample of the branches has already been compared with runs from the start.
-fn confirm(Job { scenario, seed, bug, .. }: &Job, result: Result<Summary, String>, origin: Origin) -> Summary {
+/// identical.
+fn confirm(job @ Job { scenario, seed, bug, .. }: &Job, result: Result<Summary, String>) -> Summary {
     let bug = *bug;
     let failed = |summary: Summary, checker: &str, expected: &str, why: String| Summary {
         result: RunResult::Violated,
@@ -321,11 +364,10 @@ fn confirm(Job { scenario, seed, bug, .. }: &Job, result: Result<Summary, String
             return failed(summary, "no report", "a report at the end of the run", error);
         }
     };
-    let is_repeated = Seed(*seed).child(&summary.scenario, 0).0.is_multiple_of(REPEATED);
-    if summary.result != RunResult::Holds || !is_repeated || origin == Origin::Branch {
+    if summary.result != RunResult::Holds || !is_drawn(&summary, REPEATED) {
         return summary;
     }
-    match try_with(scenario, *seed, bug, &[&["--repeat-spins".to_owned()], &summary.spins[..]].concat()) {
+    match repeat(job, &summary) {
         Ok(again) if again.hash == summary.hash => summary,
         again => {
             let hash = again.map_or_else(|error| error, |again| again.hash);

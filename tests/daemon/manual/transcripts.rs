@@ -145,7 +145,7 @@ fn reports_look_as_the_guides_show_them() {
 
 #[test]
 fn scenarios_of_the_guides_are_valid() {
-    for guide in ["scenarios", "faults", "programs", "kubernetes", "images"] {
+    for guide in ["scenarios", "faults", "programs", "kubernetes", "pods", "images"] {
         let page = read(&format!("docs/guides/{guide}.md"));
         let is_scenario = |text: &str| {
             ["claim", "cluster.nodes = 0", "[[faults]]", "[[programs]]"].iter().any(|it| text.starts_with(it))

@@ -44,8 +44,9 @@ pub fn branch() -> Result<Side, Error> {
     drop(tracees);
     let parent = process::id();
     // SAFETY: the caller guarantees that no other thread holds a lock.
-    let child = tracee::unpin(|| unsafe { libc::fork() });
+    let child = unsafe { libc::fork() };
     if child == 0 {
+        tracee::claim_core();
         // SAFETY: these calls touch no memory.
         unsafe {
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);

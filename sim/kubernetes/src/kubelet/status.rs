@@ -34,9 +34,12 @@ pub fn of_pod(pod: &Pod, now: Duration) -> Value {
         let since = old.and_then(|old| old["lastTransitionTime"].as_str()).map_or(timestamp(now), str::to_owned);
         json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since })
     });
-    let statuses = |is_regular| {
+    let statuses = |is_regular: bool| {
         let containers = pod.containers.iter().filter(|it| (it.role == Role::Regular) == is_regular);
-        Value::from_iter(containers.map(|container| of_container(pod, container)))
+        let mut statuses = Vec::from_iter(containers.map(|container| of_container(pod, container)));
+        // The kubelet sorts the regular containers by name (`normalizeStatus`).
+        statuses.sort_by_key(|status| is_regular.then(|| text(&status["name"]).to_owned()));
+        statuses
     };
     let mut status = json!({
         "phase": phase(pod),

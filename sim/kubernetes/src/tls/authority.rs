@@ -21,6 +21,7 @@ static AUTHORITY: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(||
 #[derive(Debug, Default)]
 pub struct Subject<'a> {
     pub common_name: &'a str,
+    pub organization: Option<&'a str>,
     /// The host names and the IP addresses.
     pub hosts: Vec<String>,
     pub uris: Vec<String>,
@@ -48,6 +49,7 @@ impl Subject<'_> {
         let mut params = CertificateParams::default();
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
         params.distinguished_name.push(DnType::CommonName, self.common_name);
+        self.organization.inspect(|name| params.distinguished_name.push(DnType::OrganizationName, *name));
         params.subject_alt_names = self.hosts.iter().filter_map(host).chain(uris).collect();
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

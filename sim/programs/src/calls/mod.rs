@@ -67,8 +67,11 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// The name of a pod may end with `*`, which stands for its random part.
     fn is_called(&self, name: &str) -> bool {
-        *self.program == *name || *self.machine == *name
+        let is_start =
+            name.contains(':') && name.strip_suffix('*').is_some_and(|start| self.machine.starts_with(start));
+        *self.program == *name || *self.machine == *name || is_start
     }
 }
 
@@ -86,6 +89,11 @@ impl Calls {
             retries,
             unseen: Mutex::default(),
         }))
+    }
+
+    /// Whether this is the name of the machine or of its program.
+    pub(super) fn are_of(&self, name: &str) -> bool {
+        self.0.caller.is_called(name)
     }
 
     /// Observes a new connection to this member.

@@ -1,13 +1,13 @@
 //! Compares a run with the runs without faults, and words the result.
 use std::sync::Arc;
 
-use detcd_history::{Event, Stamped};
+use detcd_history::{Event, Phase, Stamped};
 use detcd_oracle::checkers::Verdict;
 use detcd_sim_core::scenario::programs::Machines;
 
 use crate::{
     log::Log,
-    oracle::{Difference, Outcome, Reference},
+    oracle::{Difference, Outcome, RECOVERY_NS_MIN, Reference},
 };
 
 const COMPARISON: &str = "comparison";
@@ -33,15 +33,20 @@ impl Comparison {
         log.recorder().with(|record| Outcome::with_late_phase(&record.history, &self.machines, late_ns_max))
     }
 
-    /// Whether the keys are as they end without faults.
+    /// Whether the keys are as they end without faults, and those runs change none of them any more.
     pub fn has_same_keys(&self, log: &Log) -> bool {
-        self.reference.as_ref().is_ok_and(|reference| reference.has_same_keys(&self.outcome(log), &self.ignored))
+        let now_ns = log.recorder().with(|record| record.history.last().map_or(0, |last| last.at.0));
+        self.reference.as_ref().is_ok_and(|reference| {
+            reference.is_settled_at(now_ns) && reference.has_same_keys(&self.outcome(log), &self.ignored)
+        })
     }
 
     /// Whether the programs have worked as they do without faults for long enough.
     pub fn has_recovered(&self, log: &Log, has_had_its_time: bool) -> bool {
         self.reference.as_ref().is_ok_and(|reference| match has_had_its_time {
             true => reference.compare(&self.outcome(log), &self.ignored).1.is_empty(),
+            // An outcome reads the whole history, so it is made only when it can matter.
+            false if log.recorder().with(|record| has_just_begun_to_recover(&record.history)) => false,
             false => reference.has_recovered(&self.outcome(log), &self.ignored),
         })
     }
@@ -87,4 +92,10 @@ impl Comparison {
         let what = if failure.starts_with(&text) { String::new() } else { format!(": {text}") };
         Some(format!("\n  The run first differs from the runs without faults at {at}{what}"))
     }
+}
+
+fn has_just_begun_to_recover(history: &[Stamped]) -> bool {
+    let now_ns = history.last().map_or(0, |last| last.at.0);
+    let mut recent = history.iter().rev().take_while(|stamped| now_ns < stamped.at.0 + RECOVERY_NS_MIN);
+    recent.any(|stamped| matches!(stamped.event, Event::Phase(Phase::Recovery)))
 }

@@ -17,7 +17,7 @@ impl ProgramMachine for Guest {
     }
 
     fn is_called(&self, name: &str) -> bool {
-        self.name() == name || self.0.setup.options.name == name
+        self.0.setup.calls.are_of(name)
     }
 
     fn address(&self) -> IpAddr {
@@ -74,7 +74,7 @@ impl ProgramMachine for Guest {
 
     fn kill(&self) -> bool {
         self.0.setup.net.kill(self.address());
-        self.end_process(Ending::Killed).is_some()
+        self.end_process(Ending::Killed).is_some_and(|running| running.has_program)
     }
 
     fn ask_to_stop(&self) {

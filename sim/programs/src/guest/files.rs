@@ -26,6 +26,11 @@ impl Guest {
         let Setup { net, disk, .. } = &self.0.setup;
         net.power_off(self.address());
         let was_running = self.end_process(Ending::LostPower).is_some();
+        // The files of a pod that goes on running must not change under it.
+        let neighbours = self.0.state.lock().neighbours.clone();
+        if neighbours.iter().any(Guest::is_running) {
+            self.change_files(Disk::sync);
+        }
         disk.has_lost(self.change_files(|disk| disk.lose_power(rng)));
         was_running
     }

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use detcd_guest::{Command, Control, Disk, Error, Exit, Output};
+use detcd_guest::{Child, Command, Control, Disk, Error, Exit, Output};
 use detcd_history::{Ending, ProgramEvent, Text};
 use detcd_kubernetes::{Balancer, kubelet::UNKNOWN_EXIT_CODE};
 use detcd_sim_core::{
@@ -121,6 +121,8 @@ struct State {
     /// The number of faults that ask for the eviction of this pod.
     evictions: u32,
     is_evicted: bool,
+    /// The other pods that mount one of the volumes of this one.
+    neighbours: Vec<Guest>,
 }
 
 struct Running {
@@ -137,6 +139,8 @@ struct Running {
     has_panicked: bool,
     /// Whether the program runs. In a pod, it does only while the main container does.
     has_program: bool,
+    /// The first process of a pod's main container, until the checks have learned of its end.
+    main: Option<Child>,
 }
 
 impl State {
@@ -249,6 +253,7 @@ impl Guest {
             lines: Vec::new(),
             has_panicked: false,
             has_program: !self.is_pod(),
+            main: None,
         });
         if !self.is_pod() {
             log.record(name, ProgramEvent::Started);
@@ -284,7 +289,14 @@ impl Guest {
             watchdog::add_guest(name, control.clone(), options.memory_mib);
             let options = debugging.options(name, options, seed.child("start", start));
             let mut running = pin!(detcd_guest::run(command.as_ref(), disk, Rc::new(host), control, options));
-            poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
+            poll_fn(|cx| {
+                let polled = watchdog::step_guest(name, || running.as_mut().poll(cx));
+                if self.is_pod() {
+                    self.notice_exit();
+                }
+                polled
+            })
+            .await
         };
         self.ended(ending);
     }
@@ -393,6 +405,7 @@ impl Guest {
         match options.on_exit {
             on_exit if (on_exit == OnExit::Fail || !is_listed) && has_given_up => restart(),
             OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
+            _ if !is_listed && options.is_test => self.fail(format!("the test of {name} fails with {exit}"), &running),
             _ if !is_listed => self.fail(
                 format!("{name} ends with {exit}, but exit_codes allows only {:?}", options.exit_codes),
                 &running,
@@ -458,6 +471,7 @@ impl Guest {
         let mut state = self.0.state.lock();
         state.is_done = true;
         state.launch = None;
+        state.neighbours.clear();
         if let Some(running) = state.running.take() {
             running.process.kill();
             // Processes that are yet to be saved for a debugger end a moment later, with their task.

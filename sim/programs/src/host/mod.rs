@@ -1,4 +1,5 @@
 //! Gives a guest the clocks and the network of its machine.
+mod resender;
 mod tls;
 
 use std::{
@@ -32,7 +33,7 @@ use futures::{FutureExt, future::LocalBoxFuture};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use self::tls::Terminated;
+use self::{resender::Resender, tls::Terminated};
 use super::{
     calls::{Calls, Observed},
     disk::GuestDisk,
@@ -155,6 +156,7 @@ impl Machine for Host {
         // As with a Service in Kubernetes, the connection goes directly to the server that the balancer chooses.
         let server = (has_tls || to == kubernetes::ADDRESS).then(|| self.balancer.choose(self.number + self.start));
         let has_pods = self.naming.services.is_some();
+        let resender = self.options.is_test.then(|| Resender::new(self.recorder.clone()));
         let connect = async move {
             let is_to_store = server.is_some() || (to.port() == CLIENT_PORT && !has_pods);
             let record = |error: &io::Error| calls.not_connected(&to.to_string(), error, is_to_store);
@@ -168,7 +170,7 @@ impl Machine for Host {
                 _ => calls.observe_end(stream, &to.to_string()),
             };
             let connection = Connection::boxed(observed, to);
-            Ok(if has_tls { Terminated::boxed(connection) } else { connection })
+            Ok(if has_tls { Terminated::boxed(connection, resender) } else { connection })
         };
         connect.boxed_local()
     }

@@ -12,6 +12,8 @@ use detcd_guest::{KeepAlive, Stream};
 use rustls::ServerConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::resender::Resender;
+
 /// A connection that the program reads and writes as TLS, and whose other end gets plain text.
 pub struct Terminated {
     plain: Box<dyn Stream>,
@@ -21,13 +23,15 @@ pub struct Terminated {
     /// The encrypted bytes that the program has not read yet.
     unread: Vec<u8>,
     has_peer_closed: bool,
+    /// Set if the program is a test.
+    resender: Option<Resender>,
 }
 
 impl Terminated {
-    pub fn boxed(plain: Box<dyn Stream>) -> Box<dyn Stream> {
+    pub fn boxed(plain: Box<dyn Stream>, resender: Option<Resender>) -> Box<dyn Stream> {
         let mut tls = ServerConnection::new(detcd_kubernetes::tls::SERVER.clone()).expect("the settings are valid");
         tls.set_buffer_limit(None);
-        Box::new(Terminated { plain, tls, unsent: Vec::new(), unread: Vec::new(), has_peer_closed: false })
+        Box::new(Terminated { plain, tls, unsent: Vec::new(), unread: Vec::new(), has_peer_closed: false, resender })
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -42,8 +46,9 @@ impl Terminated {
 impl AsyncRead for Terminated {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let _ = this.poll_send(cx)?; // The program can read while its request is still being sent.
         loop {
+            this.resender.iter_mut().for_each(|resender| this.unsent.extend(resender.take_due(cx)));
+            let _ = this.poll_send(cx)?; // The program can read while its request is still being sent.
             this.tls.write_tls(&mut this.unread)?;
             if !this.unread.is_empty() || this.has_peer_closed {
                 let len = this.unread.len().min(into.remaining());
@@ -53,7 +58,8 @@ impl AsyncRead for Terminated {
             let mut space = [MaybeUninit::uninit(); 16 << 10];
             let mut arrived = ReadBuf::uninit(&mut space);
             ready!(Pin::new(&mut this.plain).poll_read(cx, &mut arrived))?;
-            this.tls.writer().write_all(arrived.filled())?;
+            let passed = this.resender.as_mut().map(|resender| resender.receives(arrived.filled()));
+            this.tls.writer().write_all(passed.as_deref().unwrap_or(arrived.filled()))?;
             if arrived.filled().is_empty() {
                 this.has_peer_closed = true;
                 this.tls.send_close_notify();
@@ -72,6 +78,7 @@ impl AsyncWrite for Terminated {
             this.has_peer_closed = !this.tls.process_new_packets().is_ok_and(|state| !state.peer_has_closed());
             let _ = this.tls.reader().read_to_end(&mut this.unsent); // It fails with `WouldBlock` after the last byte.
         }
+        this.resender.iter_mut().for_each(|resender| resender.sends(&this.unsent));
         if this.has_peer_closed {
             this.tls.send_close_notify();
         }

@@ -14,7 +14,10 @@ use detcd_kubernetes::{
     self as kubernetes, Balancer, CertManager, Client, Rival, Server, Services,
     kubelet::{Kubelet, Node},
 };
-use detcd_sim_core::{faults::programs::ProgramMachine, scenario::programs::{KubernetesOptions, Step}};
+use detcd_sim_core::{
+    faults::programs::ProgramMachine,
+    scenario::programs::{KubernetesOptions, Step},
+};
 use detcd_world::{
     executor::{self, SimTime},
     net::ProcessNet,
@@ -99,16 +102,20 @@ impl ControlPlane {
     /// collector would learn of that resource only after 30 seconds.
     async fn take_steps(&self) {
         let mut manager = self.manager.iter();
+        let mut programs = self.programs.iter();
         let mut steps = self.options.steps.iter().zip(&self.steps);
         for (step, guest) in steps.by_ref().take(self.options.setup_steps()) {
             if !step.is_setup() || self.unready_webhook().is_some() {
                 manager.by_ref().for_each(Guest::release);
             }
+            if step.is_test() {
+                programs.by_ref().for_each(Guest::release);
+            }
             self.take(step, guest).await;
         }
         manager.for_each(Guest::release);
         self.wait_for_webhooks().await;
-        self.programs.iter().for_each(Guest::release);
+        programs.for_each(Guest::release);
         self.run.0.startup.steps_are_done();
         let set_up = self.run.0.startup.end().await;
         for (step, guest) in steps {

@@ -26,7 +26,8 @@ pub struct GuestRuntime {
 
 #[derive(Default)]
 struct State {
-    persistent: BTreeMap<String, Volume>,
+    /// The volumes that outlive their pods, each with the pods that have mounted it.
+    persistent: BTreeMap<String, (Volume, Vec<Guest>)>,
     /// The namespace in which each name of a pod was first used.
     namespaces: BTreeMap<String, String>,
     /// The calls by the names of machines. A pod that is created again goes on with the numbers of its predecessor.
@@ -133,7 +134,7 @@ impl PodMachine {
         self.containers.borrow_mut().insert(config.name.clone(), launched);
         programs.0.images.has_started(&program.name);
         if config.is_main {
-            self.guest.main_container_started();
+            self.guest.main_container_started(&main);
         }
         let first = main.clone();
         let exec = move |words: &[String]| {
@@ -163,7 +164,12 @@ impl Sandbox for PodMachine {
             (Some(old), VolumeSource::Projected(_)) if old.source != source => old.volume.clone(),
             (Some(_), _) => return Ok(()),
             (None, VolumeSource::Persistent(id)) => {
-                self.runtime.state.borrow_mut().persistent.entry(id.clone()).or_insert_with(new).clone()
+                let persistent = &mut self.runtime.state.borrow_mut().persistent;
+                let (volume, pods) = persistent.entry(id.clone()).or_insert_with(|| (new(), Vec::new()));
+                pods.retain(|pod| !pod.is_done());
+                pods.iter().for_each(|pod| pod.shares_volume_with(&self.guest));
+                pods.push(self.guest.clone());
+                volume.clone()
             }
             (None, _) => new(),
         };
@@ -186,7 +192,7 @@ impl Sandbox for PodMachine {
         if exit != Exit::Code(0) && !was_stopped && SimTime::current().now() < at + START_TIME {
             self.runtime.programs.0.images.has_failed_at_once(&program);
         }
-        self.guest.container_ended(container, is_main, exit);
+        self.guest.container_ended(container, is_main, exit, was_stopped);
     }
 
     fn is_to_be_evicted(&self) -> bool {

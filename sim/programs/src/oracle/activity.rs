@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-use detcd_history::{Change, ChangeKind, Event, Stamped};
+use detcd_history::{Change, ChangeKind, Event, ProgramEvent, Remark, Stamped};
 use detcd_sim_core::scenario::programs::{MANAGER, Machines, ProgramList, program_of};
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +21,10 @@ pub struct Activity {
     lines: Vec<String>,
     /// The errors that the programs have printed.
     errors: Vec<String>,
-    /// Whether the programs have changed a key that no step has written.
+    /// Whether the programs have changed a key that no step has written, at a time at which faults can hit them.
     pub has_own_keys: bool,
+    /// Whether a program has printed a history, which shows that its store works.
+    pub has_history: bool,
 }
 
 impl Activity {
@@ -47,11 +49,15 @@ impl Activity {
         let applied: BTreeSet<_> = changes.iter().filter(is_of_step).map(|change| &change.key).collect();
         let mut activity =
             Activity { errors: errors::lines(&errors::printed(history, &machines)), ..Activity::default() };
+        activity.has_history =
+            history.iter().any(|it| matches!(it.event, Event::Program { what: ProgramEvent::Operation { .. }, .. }));
+        let set_up = revision_of_setup(history).filter(|_| programs.has_setup_steps());
         for program in searched.iter().filter(|_| !changes.is_empty()) {
             let is_own =
                 |change: &&Change| writer(change).and_then(|machine| program_of(&machines, machine)) == Some(program);
             let own: Vec<_> = changes.iter().copied().filter(is_own).collect();
-            activity.has_own_keys |= own.iter().any(|change| !applied.contains(&change.key));
+            activity.has_own_keys |=
+                own.iter().any(|change| !applied.contains(&change.key) && Some(change.revision) > set_up);
             activity.lines.extend(describe_writes(program, &own));
         }
         let last = changes.iter().filter(|change| applied.contains(&change.key));
@@ -75,6 +81,15 @@ impl fmt::Display for Activity {
         f.write_str("Without faults:")?;
         self.lines().try_for_each(|line| write!(f, "\n  {line}"))
     }
+}
+
+/// Returns the revision of the store at the end of the set-up.
+fn revision_of_setup(history: &[Stamped]) -> Option<i64> {
+    let end = history.iter().rposition(|it| matches!(it.event, Event::Note { text: Remark::Ready, .. }))?;
+    history[..end].iter().rev().find_map(|stamped| match &stamped.event {
+        Event::Changed { change, .. } => Some(change.revision),
+        _ => None,
+    })
 }
 
 fn writer(change: &Change) -> Option<&str> {
@@ -110,7 +125,7 @@ fn describe_end(change: &Change) -> Option<String> {
         status if status.is_empty() => "ends without a status".into(),
         status => format!("ends with {}", list(status)),
     };
-    Some(format!("{} {end}", change.key))
+    Some(format!("{} {end}", change.name))
 }
 
 fn list(mut names: Vec<String>) -> String {

@@ -31,6 +31,7 @@ pub use self::{
     outcome::Outcome,
     places::{CallPlace, Places, PodPlace, ProgramPlaces, WatchPlace},
     reference::{Difference, Reference},
+    settled::RECOVERY_NS_MIN,
 };
 
 /// The text with which a mark begins. It may follow the prefix that a logger puts before each line.

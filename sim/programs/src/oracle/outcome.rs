@@ -36,7 +36,7 @@ pub(super) struct KeyHistory {
     pub creations: Vec<u64>,
     pub deletions: Vec<u64>,
     pub is_leased: bool,
-    /// Whether the key is a pod that a fault has hit.
+    /// Whether the key is a pod that a fault has hit, or belongs to such a pod.
     pub is_hit: bool,
     /// The machine that has last written one of the keys.
     pub writer: Option<String>,
@@ -93,6 +93,11 @@ impl Late {
 }
 
 impl KeyHistory {
+    /// The number of keys that are failed pods at the end.
+    pub fn failed_pods(&self) -> usize {
+        self.values.get("status.phase").into_iter().flatten().filter(|phase| *phase == "Failed").count()
+    }
+
     /// The number of keys that exist at the end.
     pub fn count(&self) -> usize {
         self.creations.len().saturating_sub(self.deletions.len())
@@ -114,7 +119,8 @@ struct Reader<'a> {
 
 impl Outcome {
     pub fn of(history: &[Stamped], machines: &Machines) -> Outcome {
-        Outcome::with_late_phase(history, machines, u64::MAX)
+        let errors = errors::printed(history, machines).into_iter().map(|error| error.pattern).collect();
+        Outcome { errors, ..Outcome::with_late_phase(history, machines, u64::MAX) }
     }
 
     /// Returns the length of the recovery phase so far.
@@ -122,7 +128,7 @@ impl Outcome {
         self.recovery.map_or(0, |recovery| self.end - recovery)
     }
 
-    /// Like [`Outcome::of`], but the late phase lasts at most this long.
+    /// Like [`Outcome::of`], but without the errors, and the late phase lasts at most this long.
     pub fn with_late_phase(history: &[Stamped], machines: &Machines, late_ns_max: u64) -> Outcome {
         let end = history.last().map_or(0, |last| last.at.0);
         let recovery = history.iter().find(|it| it.event == Event::Phase(Phase::Recovery)).map(|it| it.at.0);
@@ -137,7 +143,6 @@ impl Outcome {
             reader.observe(stamped, Some(usize::from(stamped.at.0 >= late.midpoint(end))), machines);
         }
         let Reader { mut outcome, live, watches, .. } = reader;
-        outcome.errors = errors::printed(history, machines).into_iter().map(|error| error.pattern).collect();
         for watch @ (program, key) in open_early.keys() {
             let work = outcome.programs.entry((*program).clone()).or_default();
             work.late_watches.insert(key.clone());
@@ -182,8 +187,10 @@ impl<'a> Reader<'a> {
         let Some((program, pod)) = machine.split_once(':') else { return };
         self.with_hit_pods.insert(program);
         for change in self.live.values() {
-            let place = change.key.strip_prefix("pods/").and_then(|rest| rest.split_once('/'));
-            if place.is_some_and(|(namespace, name)| pod == name || pod == format!("{name}.{namespace}")) {
+            let [resource, namespace, name] = Vec::from_iter(change.key.split('/'))[..] else { continue };
+            let owner = |field| change.fields.get(&format!("metadata.ownerReferences[0].{field}")).map_or("", |it| it);
+            let name = if resource == "pods" { Some(name) } else { (owner("kind") == "Pod").then(|| owner("name")) };
+            if name.is_some_and(|name| pod == name || pod == format!("{name}.{namespace}")) {
                 self.outcome.keys.entry(change.name.to_string()).or_default().is_hit = true;
             }
         }

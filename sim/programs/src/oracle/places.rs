@@ -39,7 +39,7 @@ pub struct ProgramPlaces {
 /// One start of a pod's main container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PodPlace {
-    /// The name of the pod's machine. If that is random, it is the name of the program.
+    /// The name of the pod's machine. It ends with `*` in place of a random part.
     pub target: String,
     pub started_ms: u64,
     pub ended_ms: Option<u64>,
@@ -125,7 +125,9 @@ impl Places {
             });
             own.files.retain(|own| other.files.iter().any(|it| it.is(own.operation, &own.path)));
             for pod in own.pods.iter_mut().filter(|own| other.pods.iter().all(|it| it.target != own.target)) {
-                pod.target.clone_from(program);
+                let mut starts = pod.target.rmatch_indices(['-', ':']).map(|(end, _)| &pod.target[..=end]);
+                let common = starts.find(|start| other.pods.iter().any(|it| it.target.starts_with(start)));
+                pod.target = common.map_or(program.clone(), |start| format!("{start}*"));
             }
             // Watches are opened side by side, so their order is luck, too.
             own.watches.sort_by(|one, next| one.key.cmp(&next.key));

@@ -133,11 +133,10 @@ impl Comparison<'_> {
         }
         self.facts += 1;
         let is_leased = first.is_leased || own.is_leased;
-        let is_replaceable = is_leased || own.is_hit;
-        let may_repeat = is_replaceable || (first.count() == 0 && self.run.has_restarts);
+        let may_repeat = is_leased || own.is_hit || (first.count() == 0 && self.run.has_restarts);
         let repeated = if may_repeat { None } else { repetition([first, second], own) };
         let is_certain = repeated.is_some();
-        let found = match repeated.or_else(|| wrong_count(first, own, is_replaceable)) {
+        let found = match repeated.or_else(|| wrong_count(first, own, is_leased)) {
             Some(found) => Some(found),
             None if is_leased || own.count() != first.count() => None,
             None => self.wrong_field(name, [first, second], own),
@@ -321,15 +320,16 @@ fn repetition([first, second]: [&KeyHistory; 2], own: &KeyHistory) -> Option<(u6
 }
 
 /// Compares how many keys exist at the end. There may be more keys with a lease, because the lease of a process that
-/// was killed need not have expired yet. Likewise, a Job keeps a pod that has failed.
-fn wrong_count(expected: &KeyHistory, own: &KeyHistory, is_replaceable: bool) -> Option<(u64, String)> {
+/// was killed need not have expired yet. Likewise, a Job keeps a pod that a fault has made fail.
+fn wrong_count(expected: &KeyHistory, own: &KeyHistory, is_leased: bool) -> Option<(u64, String)> {
     let counts = format!("{} keys instead of the {} that exist without faults", own.count(), expected.count());
     if own.count() < expected.count() {
         let at = expected.creations.get(own.creations.len()).or(own.deletions.last())?;
         let details = if expected.count() == 1 { "but it exists without faults".into() } else { counts };
         return Some((*at, format!("is missing at the end, {details}")));
     }
-    if own.count() == expected.count() || is_replaceable {
+    let replaced = if own.is_hit { own.failed_pods() } else { 0 };
+    if own.count() <= expected.count() + replaced || is_leased {
         return None;
     }
     let at = expected.deletions.get(own.deletions.len()).or(own.creations.last())?;

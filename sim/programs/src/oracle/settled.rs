@@ -4,18 +4,21 @@
 use super::{outcome::Outcome, reference::Reference};
 
 /// The recovery phase lasts at least this long, so that each half of its late phase sees a lease renewed.
-const RECOVERY_NS_MIN: u64 = 10_000_000_000;
+pub const RECOVERY_NS_MIN: u64 = 10_000_000_000;
 
 impl Reference {
-    /// Whether the keys are as they end without faults, and those runs change none of them any more at this time.
-    pub fn has_same_keys(&self, run: &Outcome, ignored: &[String]) -> bool {
-        let is_still_changing = self.0.iter().any(|outcome| {
+    /// Whether the runs without faults change no key any more after this time, up to their recovery phase.
+    pub fn is_settled_at(&self, at_ns: u64) -> bool {
+        !self.0.iter().any(|outcome| {
             let keys = outcome.keys.values();
             let mut times = keys.flat_map(|key| key.changed.values().chain(&key.creations).chain(&key.deletions));
-            times.any(|at| run.end < *at && Some(*at) < outcome.recovery)
-        });
-        let (_, differences) = self.compare(run, ignored);
-        !is_still_changing && differences.iter().all(|difference| difference.is_of_work)
+            times.any(|at| at_ns < *at && Some(*at) < outcome.recovery)
+        })
+    }
+
+    /// Whether the keys are as they end without faults.
+    pub fn has_same_keys(&self, run: &Outcome, ignored: &[String]) -> bool {
+        self.compare(run, ignored).1.iter().all(|difference| difference.is_of_work)
     }
 
     /// Whether the programs work as they do without faults, although the recovery phase is not over yet.

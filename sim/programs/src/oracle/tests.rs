@@ -46,6 +46,11 @@ fn outcome(steps: &str) -> Outcome {
             "lease" => change(ChangeKind::Created, 7),
             "update" => change(ChangeKind::Updated, 0),
             "delete" => change(ChangeKind::Deleted, 0),
+            "evict" => Event::Fault { fault: format!("evict/1 on a:{key}").into(), on: true, is_harmless: false },
+            "deny" => {
+                let what = ProgramEvent::Denied { request: format!("get {key}").into(), permission: value.into() };
+                Event::Program { program: "a:pod".into(), what }
+            }
             _ => panic!("there is no step {step:?}"),
         };
         events.push((second.parse().unwrap(), event));
@@ -163,4 +168,23 @@ fn the_first_three_reads_of_similar_keys_are_places() {
     let places = Places::of(&history, &[("a".to_owned(), "a".to_owned())].into(), 1);
     let reads: Vec<_> = places.0["a"].reads.iter().map(|read| (read.key.as_str(), read.count, read.round)).collect();
     assert_eq!(reads, [("jobs/1", 1, 0), ("jobs/2", 1, 1), ("jobs/1", 2, 2), ("jobs/", 5, 0)]);
+}
+
+#[test]
+fn only_a_pod_that_a_fault_has_hit_may_be_replaced() {
+    let calm = "1 put pods/n/db v";
+    check(calm, "1 put pods/n/db v, 2 evict db, 3 delete pods/n/db, 4 put pods/n/db v", "");
+    check(calm, "1 put pods/n/db v, 2 evict other, 3 delete pods/n/db, 4 put pods/n/db v", "pods/n/db is deleted too");
+    check(calm, "1 put pods/n/db v, 2 evict db, 3 delete pods/n/db", "pods/n/db is missing");
+    let job = |phase: &str| format!("1 put pods/n/11111111 status.phase={phase}");
+    let replaced = |phase| format!("{}, 2 evict 11111111, 3 put pods/n/22222222 status.phase=Running", job(phase));
+    check(&job("Running"), &replaced("Failed"), "");
+    check(&job("Running"), &replaced("Running"), "pods/n/* is left over");
+}
+
+#[test]
+fn a_permission_is_missed_only_if_the_runs_without_faults_do_not_lack_it() {
+    check("1 put k v", "2 deny pods/n/a get-pods", "a lacks the permission to get-pods");
+    check("1 deny pods/n/b get-pods", "2 deny pods/n/a get-pods", "");
+    check("1 call", "2 deny ignored/n/a get-pods", "");
 }

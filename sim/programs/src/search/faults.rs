@@ -1,6 +1,8 @@
 //! Turns the places of a survey into the faults that a search tries.
 //!
 //! A short sweep tries only the start of the list, so [`Rank`] puts the faults first that are likeliest to find a bug.
+use std::collections::BTreeSet;
+
 use detcd_sim_core::{
     faults::programs::{CallError, CallKind, Failure},
     monitor::trigger::{Moment, Verb, WriteTrigger},
@@ -99,7 +101,9 @@ pub(super) fn list(scenario: &Scenario, places: &Places) -> Vec<Faults> {
     ranked.extend(pods::list(scenario, places).into_iter().map(|fault| (Tier::Pods.first(), vec![fault])));
     ranked.sort_by_key(|(rank, _)| *rank);
     let all = ranked.into_iter().map(|(_, faults)| Faults(faults)).chain(stores::list(scenario, places));
-    all.filter(|faults| are_allowed(scenario, faults)).collect()
+    // Several programs may ask for the same outage of their store.
+    let mut seen = BTreeSet::new();
+    all.filter(|faults| are_allowed(scenario, faults) && seen.insert(faults.to_toml().to_string())).collect()
 }
 
 /// Returns a random mixture of the items of `list`. With several API servers, it may also restart a program on a server

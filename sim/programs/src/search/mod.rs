@@ -102,16 +102,17 @@ const NO_PLACES: &str = "the search has found no place for a fault, because with
 const IDLE: &str = "the programs may not have done their work, because without faults they change only the objects \
     that the steps have applied. If that is all their work, add a check that confirms its result";
 
+const IDLE_AFTER_SETUP: &str = "the faults would meet no work, because after the set-up the programs change only the \
+    objects that the steps have applied. Give `at_ms` to the step that starts the work, which ends the set-up before it. \
+    If the programs have no other work, add a check that confirms their result";
+
 /// An operator whose handlers all fail may still write to the object that it handles, as kopf does to store the error.
 fn is_idle(scenario: &Scenario, survey: &Survey) -> bool {
     let programs = &scenario.programs;
     let has_checks = !programs.key_checks.is_empty() || !programs.patterns.is_empty();
     let has_steps = programs.kubernetes.as_ref().is_some_and(|kubernetes| !kubernetes.steps.is_empty());
     let has_tests = programs.kubernetes.iter().any(KubernetesOptions::has_tests);
-    // A program that makes no call is an application or its client, and no operator.
-    let calls = |name| survey.places.0.get(name).is_some_and(|places| places.first_call_ms.is_some());
-    let has_operator = programs.search.iter().flat_map(|search| &search.on).any(calls);
-    has_steps && has_operator && !survey.activity.has_own_keys && !has_checks && !has_tests
+    has_steps && !survey.activity.has_own_keys && !survey.activity.has_history && !has_checks && !has_tests
 }
 
 fn with_activity(why: &str, Survey { activity, .. }: &Survey) -> String {
@@ -129,6 +130,9 @@ fn obstacle(scenario: &Scenario, survey: &Survey, list: &[Faults]) -> Option<Str
             program.name
         )),
         None if list.is_empty() => Some(with_activity(NO_PLACES, survey)),
+        None if scenario.programs.has_setup_steps() => {
+            is_idle(scenario, survey).then(|| with_activity(IDLE_AFTER_SETUP, survey))
+        }
         None => is_idle(scenario, survey).then(|| with_activity(IDLE, survey)),
     }
 }
@@ -162,7 +166,7 @@ pub fn describe(scenario: &Scenario, run: Runner) -> Result<String, String> {
 
 fn estimate(Survey { time, .. }: &Survey, faults: usize) -> String {
     /// The runs of a sweep share their start, and most of them end early. That leaves about this part of each.
-    const SHARE: f64 = 0.35;
+    const SHARE: f64 = 0.25;
     let minutes = (time.as_secs_f64() * SHARE * faults as f64 / 60.0).ceil();
     format!("A sweep of the seeds 1..{faults} takes about {minutes} min with one job.\n")
 }

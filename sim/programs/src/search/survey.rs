@@ -167,7 +167,7 @@ fn crash_loop(run: &CalmRun, scenario: &Scenario) -> Option<String> {
     machines.find_map(|machine| {
         let is_crash = |event: &Event| match event {
             Event::Program { program, what: ProgramEvent::Ended { how } } => {
-                **program == machine && *how != Ending::Succeeded
+                **program == machine && matches!(how, Ending::Failed { .. })
             }
             _ => false,
         };

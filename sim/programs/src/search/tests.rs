@@ -13,7 +13,7 @@ use detcd_sim_core::monitor::{
 use super::*;
 use crate::{
     PROGRAMS,
-    oracle::{Activity, CallPlace, FilePlace, Places, ProgramPlaces, WatchPlace},
+    oracle::{Activity, CallPlace, FilePlace, Places, PodPlace, ProgramPlaces, WatchPlace},
 };
 
 const CLIENT: &str = "run_ms = 20_000\nprograms = [{ name = 'worker', command = ['worker'] }]";
@@ -363,4 +363,37 @@ fn a_search_needs_runs_without_faults_that_hold() {
     assert_eq!(failure(&scenario, violated), expected("watch is violated"));
     let undecided = || judged(PROGRAMS, Verdict::Undecided { why: "worker stalls".into() });
     assert_eq!(failure(&scenario, undecided), expected("worker stalls"));
+}
+
+const IN_PODS: &str = "programs = [{ name = 'worker', for_image = 'worker', command = ['worker'] }]";
+
+#[test]
+fn the_calls_of_the_setup_are_neither_places_nor_work() {
+    let scenario = scenario(&[IN_PODS, "kubernetes.steps = [{ apply = 'db.yaml' }]"], "");
+    let mut events = vec![Event::Program { program: "worker:a".into(), what: ProgramEvent::Started }];
+    events.extend(writes("worker:a", 1, ChangeKind::Created, "pods/a", "New"));
+    events.push(Event::Note { program: "run".into(), text: Remark::Ready });
+    assert!(failure(&scenario, || calm_run(&events)).unwrap().starts_with(IDLE_AFTER_SETUP));
+    events.extend(writes("worker:a", 2, ChangeKind::Updated, "pods/a", "Old"));
+    let places = Survey::make(&scenario, &|_, _| calm_run(&events)).unwrap().places;
+    assert_eq!(Vec::from_iter(places.0["worker"].writes.iter().map(|write| write.count)), [1]);
+}
+
+#[test]
+fn each_pod_is_hit_and_a_test_keeps_its_api_server() {
+    let scenario = scenario(&[IN_PODS, "kubernetes.steps = [{ run = ['test'] }]"], "");
+    let [mut places, other] = ["worker:job-x7k2p", "worker:job-b4n9q"].map(|job| {
+        let pod = |target: &str, started_ms| PodPlace { target: target.into(), started_ms, ended_ms: None };
+        let mut places = places();
+        places.0.get_mut("worker").unwrap().pods = vec![pod("worker:db-0", 0), pod(job, 8_000)];
+        places
+    });
+    places.keep_common(&other);
+    let mut list = faults::list(&scenario, &places);
+    assert!(list.iter().all(|faults| !faults.to_string().contains("apiserver")));
+    list.retain(|faults| faults.to_string().starts_with("evict"));
+    let expected = ["evict on worker:db-0 at 3.5 s, for 10.0 s", "evict on worker:job-* at 9.0 s, for 10.0 s"];
+    assert_eq!(Vec::from_iter(list.iter().map(Faults::to_string)), expected);
+    let typed = with_faults(&scenario, list.last());
+    assert_eq!(format!("{typed:?}"), format!("{:?}", parse(&typed.text)));
 }

@@ -112,7 +112,12 @@ impl KubernetesOptions {
         let steps = (1..).zip(&self.steps).map(|(number, step)| {
             let kind = if step.is_test() { "step" } else { "kubectl" };
             let options = program(format!("{kind}-{number}"), 1, OnExit::Done, &[0]);
-            ProgramOptions { is_infrastructure: !step.is_test(), env: step.env.clone(), ..options }
+            ProgramOptions {
+                is_infrastructure: !step.is_test(),
+                is_test: step.is_test(),
+                env: step.env.clone(),
+                ..options
+            }
         });
         [api_server].into_iter().chain(manager).chain(steps).collect()
     }

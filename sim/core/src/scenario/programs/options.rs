@@ -58,6 +58,8 @@ pub struct ProgramOptions {
     pub texts: BTreeMap<PathBuf, String>,
     /// Whether the program is a part of Kubernetes that serves the programs under test.
     pub is_infrastructure: bool,
+    /// Whether the program is a step of Kubernetes that runs a test.
+    pub is_test: bool,
 }
 
 /// The action to take when a process ends by itself.
@@ -129,6 +131,7 @@ impl ProgramOptions {
             retries_per_second_max: None,
             texts: BTreeMap::new(),
             is_infrastructure: false,
+            is_test: false,
         }
     }
 

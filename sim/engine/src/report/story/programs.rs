@@ -154,13 +154,7 @@ fn is_turning_point(event: &Event) -> bool {
         Event::Program { what, .. } => {
             matches!(
                 what,
-                Ended { .. }
-                    | Entered { .. }
-                    | Left { .. }
-                    | Wrote { .. }
-                    | LeaseExpired { .. }
-                    | WatchBehind { .. }
-                    | Denied { .. }
+                Ended { .. } | Entered { .. } | Left { .. } | Wrote { .. } | LeaseExpired { .. } | WatchBehind { .. }
             )
         }
         Event::Note { .. } | Event::Fault { .. } => true,

@@ -14,7 +14,7 @@ use std::{cell::RefCell, ffi::c_void, fs, io, ops::Range, os::fd::AsRawFd, proce
 
 use self::ptrace::with_arguments;
 pub use self::{
-    affinity::unpin,
+    affinity::claim_core,
     copy::{ProcessCopy, all},
     launch::{Program, check_host, prepare_host},
     loader::LoaderName,
