@@ -327,7 +327,7 @@ pub fn programs(plan: &Plan, net: &SimNet, store: StoreLog) -> (Programs, Cleanu
         is_survey: scenario.programs.search.is_some(),
         debugging: plan.debugging.clone(),
         has_kubernetes: scenario.programs.kubernetes.is_some(),
-        in_pods: scenario.programs.in_pods().cloned().collect(),
+        pod_programs: scenario.programs.in_pods().cloned().collect(),
     };
     Programs::new(net.clone(), store, Seed(plan.seed), settings)
 }

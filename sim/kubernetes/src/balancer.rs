@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 pub const HOST: &str = "kubernetes";
 /// No program has this address. The port is also the one on which each API server's proxy listens.
 pub const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 0, 1, 254), 8001);
-/// The address for HTTPS. The simulator ends TLS on the machine of the client.
+/// The address for HTTPS. The simulator terminates TLS on the machine of the client.
 pub const SECURE_ADDRESS: SocketAddrV4 = SocketAddrV4::new(*ADDRESS.ip(), 443);
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -29,7 +29,8 @@ pub struct Launch {
     pub texts: BTreeMap<PathBuf, String>,
 }
 
-/// Returns the files with which a program finds the API servers. As with kind, the server has HTTPS and a CA of its own.
+/// Returns the files with which a program finds the API servers. As with kind, the server has HTTPS and a CA of its
+/// own.
 pub fn client_files() -> BTreeMap<PathBuf, String> {
     let authority = BASE64_STANDARD.encode(tls::authority_pem());
     files_for(&format!("server: https://{SECURE_ADDRESS}\n    certificate-authority-data: {authority}"))

@@ -1,5 +1,5 @@
-//! Stands in for the scheduler of a cluster with one node, and for a provisioner of volumes. No PersistentVolume exists,
-//! so only the claims are updated.
+//! Stands in for the scheduler of a cluster with one node, and for a provisioner of volumes. No PersistentVolume
+//! exists, so only the claims are updated.
 use serde_json::{Value, json};
 
 use crate::{

@@ -99,6 +99,7 @@ struct Shared {
     store: StoreLog,
     interceptor: Interceptor,
     balancer: Balancer,
+    /// The objects of Kubernetes.
     objects: Cache,
     images: Images,
     state: Mutex<State>,
@@ -130,7 +131,7 @@ pub struct Settings {
     pub debugging: Debugging,
     pub has_kubernetes: bool,
     /// The programs that run in pods.
-    pub in_pods: Vec<ProgramOptions>,
+    pub pod_programs: Vec<ProgramOptions>,
 }
 
 /// Ends all guests and frees their disks when it is dropped, even during a panic.
@@ -147,7 +148,7 @@ impl Programs {
         let programs = Programs(Arc::new(Shared {
             net,
             seed,
-            images: Images::new(settings.in_pods.clone()),
+            images: Images::new(settings.pod_programs.clone()),
             objects: Cache::default(),
             settings,
             startup: Startup::new(log.clone()),
@@ -202,7 +203,10 @@ impl Programs {
     pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
         for options in programs {
             self.0.leaders.add(options);
-            for number in (1..=options.count).filter(|_| options.for_image.is_none()) {
+            if options.for_image.is_some() {
+                continue; // The kubelet starts this program when a pod has its image.
+            }
+            for number in 1..=options.count {
                 let address = self.next_address().expect("a scenario has no more programs than there are addresses");
                 let guest = self.add(options, number, address, folder);
                 let start_ms = options.start_ms.draw(self.0.seed.child("start of guest", guest.number()));
@@ -223,7 +227,7 @@ impl Programs {
         }
     }
 
-    /// Returns a further line for a failure, if a program has never got to work in a pod.
+    /// Returns a line to append to a failure if a pod's program has never started, or has failed at each start.
     fn hint_at_pods(&self) -> String {
         self.0.images.untested().map(|why| format!("\n  {why}")).unwrap_or_default()
     }
@@ -249,7 +253,7 @@ impl Programs {
         let command = options.command(instance, address, &urls.join(","), folder);
         let seed = seed.child(&format!("guest {name}"), 0);
         let disk = options.installation(instance, folder).and_then(|installation| {
-            Disk::new(&self.complete(installation, seed), self.host_files(&options, folder))
+            Disk::new(&self.with_run_settings(installation, seed), self.record_host_files(&options, folder))
                 .map_err(|error| format!("its files cannot be copied: {error}"))
         });
         let host = (name.clone(), version_4(address));
@@ -259,30 +263,30 @@ impl Programs {
         }
         let aliases = options.aliases.iter().filter(|_| instance == 1);
         hosts.lock().extend(aliases.map(|alias| (alias.clone(), version_4(address))));
-        let setup = self.setup(&options, &name, version_4(address), seed);
+        let setup = self.describe_next_machine(&options, &name, version_4(address), seed);
         self.register(setup, command.and_then(|command| Ok((Some(command), disk?))))
     }
 
     /// Gives an installation the settings of the run. `seed` is that of its machine.
-    fn complete(&self, installation: Installation, seed: Seed) -> Installation {
+    fn with_run_settings(&self, installation: Installation, seed: Seed) -> Installation {
         let Settings { wall, file_system, .. } = self.0.settings;
         Installation { wall, file_system, seed: seed.child("disk", 0).0, ..installation }
     }
 
-    /// Adds the files that decide which program runs to those on which the run depends, and returns all of them.
-    fn host_files(&self, options: &ProgramOptions, folder: &Path) -> HostFiles {
+    /// Records the host files that decide which program runs. Returns all host files on which the run depends.
+    fn record_host_files(&self, options: &ProgramOptions, folder: &Path) -> HostFiles {
         let host_files = self.0.log.recorder().with(|record| record.host_files.clone());
         options.candidates(folder).iter().for_each(|path| host_files.add(path));
         host_files
     }
 
-    /// Services lead to pods, so only a run with pods has them.
+    /// Returns the Services of Kubernetes. They route only to pods, so a run without pods has none.
     fn services(&self) -> Option<Services> {
         (!self.0.images.is_empty()).then(|| Services(self.0.objects.clone()))
     }
 
     /// Describes the machine that is registered next.
-    fn setup(&self, options: &ProgramOptions, name: &str, address: Ipv4Addr, seed: Seed) -> Setup {
+    fn describe_next_machine(&self, options: &ProgramOptions, name: &str, address: Ipv4Addr, seed: Seed) -> Setup {
         let Shared { net, settings, log, reader, hosts, store, balancer, state, .. } = &*self.0;
         let caller = Caller {
             program: options.name.as_str().into(),

@@ -379,11 +379,13 @@ impl<'a> Fields<'a> {
         let chosen = |value: &DeValue| {
             let value = value.as_str()?;
             let choice = choices.iter().find(|(name, _)| *name == value).map(|(_, choice)| Ok(*choice));
-            let name = match value.split_once(':') {
+            // The name of any pod is accepted, because pods are created during the run.
+            let pattern = match value.split_once(':') {
                 Some((program, pod)) if !pod.is_empty() && !pod.contains('/') => &format!("{program}{ANY_POD}"),
                 _ => value,
             };
-            choice.or_else(|| names.iter().any(|other| other == name || other == value).then(|| Err(value.to_owned())))
+            choice
+                .or_else(|| names.iter().any(|other| other == pattern || other == value).then(|| Err(value.to_owned())))
         };
         let default_name = choices.iter().find(|(_, choice)| *choice == default).map(|(name, _)| Json::from(*name));
         self.read(name, doc, &Form::ChoiceOrName(all.collect()), default_name, false, chosen).unwrap_or(Ok(default))

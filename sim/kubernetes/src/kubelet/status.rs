@@ -1,5 +1,5 @@
-//! Describes a pod as the kubelet does. See `getPhase` in `kubelet_pods.go`, `status/generate.go`, and `TerminatePod` in
-//! `status/status_manager.go`.
+//! Describes a pod as the kubelet does. See `getPhase` in `kubelet_pods.go`, `status/generate.go`, and `TerminatePod`
+//! in `status/status_manager.go`.
 //!
 //! The status is sent as a patch, in which null removes a field.
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Ends TLS on the machine of a program that calls Kubernetes, so that the simulator sees the calls.
+//! Terminates TLS on the machine of a program that calls Kubernetes, so that the simulator sees the calls.
 use std::{
     io::{self, Read, Write},
     mem::MaybeUninit,

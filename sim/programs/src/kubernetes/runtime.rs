@@ -79,11 +79,11 @@ impl Runtime for GuestRuntime {
             false => format!("{}:{name}.{namespace}", program.name),
         };
         let seed = self.programs.0.seed.child(&name, address.to_bits().into());
-        let mut setup = self.programs.setup(program, &name, address, seed);
+        let mut setup = self.programs.describe_next_machine(program, &name, address, seed);
         setup.calls = calls.entry(name).or_insert(setup.calls).clone();
         setup.naming = Naming { hostname, domains, aliases: host_aliases, ..setup.naming };
-        let installation = self.programs.complete(program.installation(1, &self.folder)?, seed);
-        let disk = Disk::sharing(&self.volumes, &installation, self.programs.host_files(program, &self.folder));
+        let installation = self.programs.with_run_settings(program.installation(1, &self.folder)?, seed);
+        let disk = Disk::sharing(&self.volumes, &installation, self.programs.record_host_files(program, &self.folder));
         let disk = disk.map_err(|error| error.to_string())?;
         let guest = self.programs.register(setup, Ok((None, disk.clone())));
         guest.start();
@@ -120,10 +120,10 @@ impl PodMachine {
     fn try_to_start(&self, config: &ContainerConfig) -> Result<Started, String> {
         let GuestRuntime { programs, folder, state, .. } = &self.runtime;
         let program = programs.0.images.program_for(&config.image).expect("the kubelet has asked for the image");
-        programs.host_files(program, folder);
+        programs.record_host_files(program, folder);
         let (command, installation) = containers::launch(program, config, folder)?;
         let mounts = config.mounts.iter().map(|mount| self.mount(mount)).collect::<Result<_, _>>()?;
-        let disk = self.disk.of_container(&programs.complete(installation, self.seed), mounts);
+        let disk = self.disk.of_container(&programs.with_run_settings(installation, self.seed), mounts);
         state.borrow_mut().containers += 1;
         let number = state.borrow().containers;
         let container = Container { number, disk: disk.map_err(|it| it.to_string())?, groups: config.groups.clone() };

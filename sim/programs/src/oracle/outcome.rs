@@ -38,6 +38,8 @@ pub(super) struct KeyHistory {
     pub is_leased: bool,
     /// Whether the key is a pod that a fault has hit, or belongs to such a pod.
     pub is_hit: bool,
+    /// If the key is a volume claim, the names of the pods that have had it.
+    pub pods: BTreeSet<String>,
     /// The machine that has last written one of the keys.
     pub writer: Option<String>,
     /// For each field, its sorted values in the keys that exist at the end.
@@ -253,6 +255,12 @@ impl<'a> Reader<'a> {
         let fields = change.fields.keys().chain(before.keys());
         for field in fields.filter(|field| before.get(*field) != change.fields.get(*field)) {
             history.changed.insert(field.clone(), at);
+        }
+        if let Some((namespace, _)) = change.name.strip_prefix("pods/").and_then(|rest| rest.split_once('/')) {
+            for (_, claim) in change.fields.iter().filter(|(field, _)| field.ends_with(".claimName")) {
+                let claim = self.outcome.keys.get_mut(&format!("persistentvolumeclaims/{namespace}/{claim}"));
+                claim.into_iter().for_each(|claim| _ = claim.pods.insert(change.name.to_string()));
+            }
         }
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! A correct program may also differ in these ways:
 //! - It creates and deletes fewer keys, because it has skipped a state that was outdated when it learned of it.
+//!   That includes the volume claim that a skipped pod would have left behind.
 //! - It creates keys with a lease again, and they have other values, because another copy has become the leader.
 //! - An object has further fields, such as the time of a retry. But no list may have further items.
 //! - The items of a list have another order, because they come from a hash map.
@@ -129,6 +130,10 @@ impl Comparison<'_> {
             return;
         }
         if first.creations.is_empty() && self.may_be_random(name) {
+            return;
+        }
+        let is_skipped = |pod: &String| self.reference[0].keys[pod].count() == 0 && !self.run.keys.contains_key(pod);
+        if own.creations.is_empty() && !first.pods.is_empty() && first.pods.iter().all(is_skipped) {
             return;
         }
         self.facts += 1;

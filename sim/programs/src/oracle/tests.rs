@@ -188,3 +188,14 @@ fn a_permission_is_missed_only_if_the_runs_without_faults_do_not_lack_it() {
     check("1 deny pods/n/b get-pods", "2 deny pods/n/a get-pods", "");
     check("1 call", "2 deny ignored/n/a get-pods", "");
 }
+
+#[test]
+fn a_claim_may_be_missing_only_together_with_the_pod_that_has_left_it_behind() {
+    let claim = "1 put persistentvolumeclaims/n/data v";
+    let pod = "2 put pods/n/db volume.claimName=data";
+    let missing = "persistentvolumeclaims/n/data is missing";
+    let calm = format!("{claim}, {pod}, 3 delete pods/n/db");
+    check(&calm, "1 call", "");
+    check(&calm, &format!("{pod}, 3 delete pods/n/db"), missing);
+    check(&format!("{claim}, {pod}"), "1 call", missing);
+}

@@ -19,13 +19,14 @@ const HOUR_MS: u64 = 3_600_000;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Faults(pub Vec<Fault>);
 
-/// A fault that is injected once.
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
     pub action: Action,
     pub on: On,
     pub start: Start,
     pub duration_ms: u64,
+    /// How often a fault with a trigger is injected.
+    pub times: u64,
 }
 
 /// A kind of fault, with the fields that a search sets. A field that is `None` keeps its default.
@@ -207,7 +208,7 @@ impl fmt::Display for On {
 
 impl Fault {
     pub(super) fn new(action: Action, on: On, start: Start, duration_ms: u64) -> Fault {
-        Fault { action, on, start, duration_ms: duration_ms.min(HOUR_MS) }
+        Fault { action, on, start, duration_ms: duration_ms.min(HOUR_MS), times: 1 }
     }
 
     fn keeps_quorum(&self) -> bool {
@@ -222,7 +223,9 @@ impl Fault {
         };
         let timing = match self.start.clone() {
             Start::At(at_ms) => Timing::At(vec![at_ms]),
-            Start::When { trigger, from_ms } => Timing::When { cue: trigger, times: 1, from_ms, until_ms: run_ms },
+            Start::When { trigger, from_ms } => {
+                Timing::When { cue: trigger, times: self.times, from_ms, until_ms: run_ms }
+            }
         };
         let fault = self.action.build();
         let duration_ms = span(self.duration_ms);
@@ -232,6 +235,7 @@ impl Fault {
     /// The fields that both the TOML and the line list at their end.
     fn details(&self) -> Vec<(&'static str, Value)> {
         let mut fields = self.action.fields();
+        fields.extend((self.times > 1).then(|| ("times", number(self.times))));
         fields.extend((!self.keeps_quorum()).then_some(("keep_quorum", Value::Boolean(false))));
         fields
     }

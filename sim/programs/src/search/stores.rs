@@ -28,6 +28,9 @@ const START_MS: u64 = 1_000;
 const LEAD_MS: u64 = 200;
 /// The power fails at each of this many first fsyncs of a file, and of a recovery.
 const FIRST_SYNCS: usize = 4;
+/// The power fails this often before the fsync of a file. What that loss takes depends on the calls just before it, and
+/// all runs of a search have the same calls up to their first fault.
+const LOSSES_BEFORE_SYNC: u64 = 3;
 /// A stalled disk loses its power this long after the fsync at which the stall is aimed.
 const STALL_MS: u64 = 300;
 /// The disk stalls at this many kinds of files. Most stores have a log and a file of data.
@@ -133,7 +136,10 @@ impl Store<'_> {
         for place in places {
             let from_ms = self.middle_ms(place).saturating_sub(LEAD_MS);
             for on in self.targets() {
-                faults.extend(moments(place).iter().map(|moment| self.when(&on, trigger(*moment, place, 1), from_ms)));
+                faults.extend(moments(place).iter().map(|moment| Fault {
+                    times: if *moment == Moment::Before { LOSSES_BEFORE_SYNC } else { 1 },
+                    ..self.when(&on, trigger(*moment, place, 1), from_ms)
+                }));
             }
         }
         faults.into_iter().map(Faults::from).collect()

@@ -113,9 +113,9 @@ fn the_faults_of_a_client_are_listed_by_round_and_then_by_tier() {
 fn a_store_is_hit_while_it_serves_then_while_it_starts_and_then_while_it_recovers() {
     let mut expected = Vec::from(
         [
-            "power_loss on db/leader before fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/leader before fsync of wal/*, from 4.8 s on, for 0.5 s, times = 3",
             "power_loss on db/leader after fsync of wal/*, from 4.8 s on, for 0.5 s",
-            "power_loss on db/all before fsync of wal/*, from 4.8 s on, for 0.5 s",
+            "power_loss on db/all before fsync of wal/*, from 4.8 s on, for 0.5 s, times = 3",
             "power_loss on db/all after fsync of wal/*, from 4.8 s on, for 0.5 s",
             "power_loss on db/leader after write_file of wal/*, from 3.8 s on, for 0.5 s",
             "power_loss on db/all after write_file of wal/*, from 3.8 s on, for 0.5 s",

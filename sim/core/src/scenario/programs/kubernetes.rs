@@ -122,7 +122,8 @@ impl KubernetesOptions {
         [api_server].into_iter().chain(manager).chain(steps).collect()
     }
 
-    /// Returns the number of steps that come before the first one with a time or, if none has one, before the first test.
+    /// Returns the number of steps that come before the first one with a time or, if none has one, before the first
+    /// test.
     pub fn setup_steps(&self) -> usize {
         let timed = self.steps.iter().position(|step| step.at_ms.is_some());
         timed.or(self.steps.iter().position(Step::is_test)).unwrap_or(self.steps.len())

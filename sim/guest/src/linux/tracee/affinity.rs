@@ -23,14 +23,14 @@ static ALLOWED_CORES: LazyLock<libc::cpu_set_t> = LazyLock::new(|| {
 });
 
 thread_local! {
-    /// The claim of this thread's simulation, which a branch inherits. It is an abstract socket (see `unix(7)`) that
-    /// carries no data, because such a name is unique among all processes and leaves no file.
+    /// The claim of this thread's simulation, which a branch inherits. It is an abstract socket (see `unix(7)`),
+    /// because its name is unique in the network namespace and leaves no file. The socket carries no data.
     static CLAIM: RefCell<Option<UnixDatagram>> = const { RefCell::new(None) };
     static IS_PINNED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Pins the calling thread, unless it has guests already.
-pub(super) fn settle() {
+/// Pins the calling thread on the first call only, because the thread must stay on the core of its guests.
+pub(super) fn pin_once() {
     if !IS_PINNED.replace(true) {
         claim_core();
     }
@@ -48,14 +48,20 @@ pub fn claim_core() {
     let current = current_core();
     cores.sort_by_key(|core| Some(*core) != current);
     let claim = |core| UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("detcd-sim/core/{core}"))?);
-    let (core, socket) = cores.into_iter().find_map(|core| Some((core, claim(core).ok()?))).unzip();
-    CLAIM.set(socket);
-    core.or(current).into_iter().for_each(|core| pin_to(0, core));
+    for core in cores {
+        if let Ok(socket) = claim(core) {
+            CLAIM.set(Some(socket));
+            return pin_to(0, core);
+        }
+    }
+    pin(0);
 }
 
 /// Pins a real thread to the core on which the caller runs.
 pub(super) fn pin(host_id: i32) {
-    current_core().into_iter().for_each(|core| pin_to(host_id, core));
+    if let Some(core) = current_core() {
+        pin_to(host_id, core);
+    }
 }
 
 fn current_core() -> Option<usize> {

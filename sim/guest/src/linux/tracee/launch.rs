@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     Tracee,
-    affinity::settle,
+    affinity::pin_once,
     copy,
     loader::LOADER_FD,
     ptrace::{Registers, Tid},
@@ -62,7 +62,7 @@ pub fn check_host() -> Result<(), Error> {
 /// its core.
 pub fn prepare_host() {
     set_limit(0, libc::RLIMIT_NOFILE as _, u64::MAX);
-    settle();
+    pin_once();
 }
 
 /// Sets a soft limit of a real process, as far as the hard limit allows. The id 0 stands for the caller.
