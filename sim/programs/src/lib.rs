@@ -223,13 +223,8 @@ impl Programs {
         select(select(ready, stopped), pin!(executor::sleep(Duration::from_millis(list.setup_ms)))).await;
         if let Some(obstacle) = startup.obstacle() {
             let why = format!("the programs were not ready within setup_ms = {}: {obstacle}", list.setup_ms);
-            log.give_up(why + &self.hint_at_pods());
+            log.give_up(why + &self.last_note_of_kubelet() + &self.hint_at_pods());
         }
-    }
-
-    /// Returns a line to append to a failure if a pod's program has never started, or has failed at each start.
-    fn hint_at_pods(&self) -> String {
-        self.0.images.untested().map(|why| format!("\n  {why}")).unwrap_or_default()
     }
 
     /// Makes other programs and the faults wait for these programs. Call this before any program starts.

@@ -205,10 +205,10 @@ impl Guest {
         restarts && starts >= STARTS_MIN && checked_exits == 0 && !has_lasted
     }
 
-    /// If the program has always exited at once, returns what it has printed last.
+    /// If the program has started three times and has always exited at once, returns what it has printed last.
     pub(super) fn last_words_of_failed_start(&self) -> Option<String> {
         let state = self.0.state.lock();
-        (!state.has_lasted && !state.last_words.is_empty()).then(|| quote(&state.last_words))
+        (state.starts >= 3 && !state.has_lasted && !state.last_words.is_empty()).then(|| quote(&state.last_words))
     }
 
     pub(super) fn start_at(&self, at: Duration) {

@@ -35,6 +35,10 @@ impl Images {
         self.good_starts.lock().entry(program.to_owned()).and_modify(|starts| *starts -= 1);
     }
 
+    pub fn has_seen_pods(&self) -> bool {
+        !self.seen.lock().is_empty()
+    }
+
     /// Explains why the run says nothing about one of the programs.
     pub fn untested(&self) -> Option<String> {
         let seen = self.seen.lock();
@@ -47,7 +51,8 @@ impl Images {
                 Some(format!("no container of {name} has started; `--log programs=info` shows what its pod waits for"))
             }
             None => Some(format!(
-                "{name} has not run, because no pod has the image of its for_image. The pods have the images {:?}",
+                "{name} has not run, because no pod has had the image {:?}. The pods have had {:?}",
+                program.for_image.as_deref().unwrap_or_default(),
                 Vec::from_iter(&*seen)
             )),
         })

@@ -10,6 +10,7 @@ mod runtime;
 
 use std::{path::Path, time::Duration};
 
+use detcd_history::{Event, Stamped};
 use detcd_kubernetes::{
     self as kubernetes, Balancer, CertManager, Client, Rival, Server, Services,
     kubelet::{Kubelet, Node},
@@ -45,6 +46,24 @@ struct ControlPlane {
 }
 
 impl Programs {
+    /// Returns a line to append to a failure if a pod's program has never started, or has failed at each start.
+    pub(crate) fn hint_at_pods(&self) -> String {
+        let images = &self.0.images;
+        images.untested().filter(|_| images.has_seen_pods()).map(|why| format!("\n  {why}")).unwrap_or_default()
+    }
+
+    /// Returns a line that usually says what a pod waits for, or nothing in a run without pods.
+    pub(crate) fn last_note_of_kubelet(&self) -> String {
+        let note = |stamped: &Stamped| match &stamped.event {
+            Event::Note { program, text } if &**program == KUBELET => {
+                Some(format!("\n  {} {KUBELET} {text}", stamped.at))
+            }
+            _ => None,
+        };
+        let last = self.log().recorder().with(|record| record.history.iter().rev().find_map(note));
+        last.filter(|_| self.0.images.has_seen_pods()).unwrap_or_default()
+    }
+
     /// Starts a control plane, and keeps the programs that were added so far from starting before it is ready.
     pub fn start_kubernetes(&self, options: &KubernetesOptions, folder: &Path) {
         let Shared { net, log, hosts, store, balancer, objects, images, settings, .. } = &*self.0;
@@ -156,7 +175,7 @@ async fn check_health(index: usize, guest: Guest, balancer: Balancer, net: Proce
     let mut ready_start = None;
     loop {
         let start = guest.start_count();
-        if let Some(lines) = guest.last_words_of_failed_start().filter(|_| ready_start.is_none() && start > Some(2)) {
+        if let Some(lines) = guest.last_words_of_failed_start().filter(|_| ready_start.is_none()) {
             return log.give_up(format!("{} does not start; check kubernetes.api_server_flags{lines}", guest.name()));
         }
         if start != ready_start {

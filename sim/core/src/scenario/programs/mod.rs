@@ -97,7 +97,7 @@ impl ProgramList {
         list.all = list.read_programs(fields, run_ms, has_members);
         list.check_order(fields);
         let doc = "The run is undecided if the programs that have `ready`, or are named in `after`, are not all ready \
-                   within this time.";
+                   within this time. If a program has `for_image`, the steps of the set-up must also be done by then.";
         list.setup_ms = fields.number("setup_ms", doc, 1..=super::DAY_MS, 120_000);
         let doc = "If true, the recovery phase begins as soon as all faults are over, all checks hold and the programs \
                    have no work left. This needs `[compare]` or a printed history. With `[compare]`, that phase also ends early once the programs work as they do \

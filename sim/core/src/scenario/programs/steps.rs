@@ -44,6 +44,9 @@ impl Step {
         let doc = "The step runs this command once, such as `[\"chainsaw\", \"test\", \"tests/e2e\"]`. It starts in the \
                    scenario's folder, and finds kubectl in its `PATH`. The run fails unless it exits with code 0.";
         let run = fields.texts("run", doc).filter(|words| !words.is_empty()).map(Action::Run);
+        if matches!(&run, Some(Action::Run(words)) if words[0].split('/').next().is_some_and(|it| it.contains(' '))) {
+            fields.wrong("run", r#"expected each word on its own, such as ["sh", "check.sh"]"#);
+        }
         let env = fields.named_texts("env", "The step's command gets these environment variables.");
         let mut actions = Vec::from_iter([apply, delete, kubectl, run].into_iter().flatten());
         if actions.len() != 1 {
