@@ -2,7 +2,7 @@
 """Lets the simulator search for known bugs of other programs: cargo xtask known-bugs [NAME...]
 
 A name is that of a bug in known/bugs.toml. Without names, all bugs are searched for. Each scenario is swept from seed 1
-until it has shown its bugs, and the table says how much CPU time that took, including the runs without faults.
+to the seed of its bug, and the table says how much CPU time that took, including the runs without faults.
 
   --fixed   sweeps the fixed versions instead, with every single fault and some mixtures, and demands that they hold
   --quick   runs only the seed that is known to find each bug
@@ -28,8 +28,9 @@ from install import HERE, OUT
 
 KNOWN = HERE / "known"
 BUGS: dict[str, dict[str, Any]] = tomllib.loads((KNOWN / "bugs.toml").read_text())
-CPU_SECONDS_MAX = 30 * 60
 MIXTURES = 5
+# This controller has no known bug, so it is swept together with the fixed versions.
+STATEFULSET = {"scenario": "statefulset.toml", "package": "kubernetes", "fixed": "kubernetes"}
 
 
 def cpu_seconds() -> float:
@@ -56,28 +57,36 @@ def prepare(bug: dict[str, Any], package: str) -> Path:
     return scenario
 
 
+def sweep(surveys: str, scenario: Path, first: int, last: int) -> list[dict[str, Any]]:
+    """Runs these seeds, and returns their summaries."""
+    with tempfile.TemporaryDirectory() as results:
+        done = simulate(surveys, "sweep", scenario, f"--seeds={first}..{last}", "--json", f"--results={results}")
+    summaries = [json.loads(line) for line in done.stdout.splitlines()]
+    if not summaries:
+        sys.exit(f"the sweep of {scenario} has ended without a report:\n{done.stderr}")
+    if "search" not in summaries[0] and "[search]" in scenario.read_text():
+        sys.exit(f"{scenario} cannot be searched: {summaries[0]['why']}")
+    return summaries
+
+
+def shows(summary: dict[str, Any], bug: dict[str, Any]) -> bool:
+    return summary["result"] == "violated" and bug["failure"] in summary["why"][0]
+
+
 def find(names: list[str], is_quick: bool, surveys: str) -> bool:
     """Searches for bugs that share a scenario and a package. Returns whether all were found."""
     scenario = prepare(BUGS[names[0]], BUGS[names[0]]["package"])
-    missing = list(names)
     begin = cpu_seconds()
-    for seed in sorted({BUGS[name]["seed"] for name in names}) if is_quick else range(1, 1_000_000):
-        done = simulate(surveys, "run", scenario, f"--seed={seed}", "--json", f"--runs={OUT / 'known/runs'}")
-        if not done.stdout:
-            sys.exit(f"{scenario} with seed {seed} has ended without a report:\n{done.stderr}")
-        summary = json.loads(done.stdout)
-        if "search" not in summary and "[search]" in scenario.read_text():
-            sys.exit(f"{scenario} cannot be searched: {summary['why']}")
-        spent = cpu_seconds() - begin
-        why = summary["why"][0] if summary["result"] == "violated" else ""
-        for name in [name for name in missing if BUGS[name]["failure"] in why]:
-            print(f"| {name} | {BUGS[name]['scenario']} | {seed} | {spent:.0f} s |", flush=True)
-            missing.remove(name)
-        if not missing or spent > CPU_SECONDS_MAX:
-            break
-    for name in missing:
-        print(f"| {name} | {BUGS[name]['scenario']} | NOT FOUND | {cpu_seconds() - begin:.0f} s |", flush=True)
-    return not missing
+    summaries: list[dict[str, Any]] = []
+    are_found = True
+    for name in sorted(names, key=lambda name: BUGS[name]["seed"]):
+        last = BUGS[name]["seed"]
+        summaries += sweep(surveys, scenario, last if is_quick else len(summaries) + 1, last)
+        seeds = [summary["seed"] for summary in summaries if shows(summary, BUGS[name])]
+        seed = min(seeds, default="NOT FOUND")
+        print(f"| {name} | {BUGS[name]['scenario']} | {seed} | {cpu_seconds() - begin:.0f} s |", flush=True)
+        are_found &= bool(seeds)
+    return are_found
 
 
 def holds_when_fixed(bug: dict[str, Any], surveys: str) -> bool:
@@ -112,6 +121,8 @@ def main() -> None:
         if options.fixed:
             bugs = {BUGS[name]["scenario"]: BUGS[name] for name in options.names or BUGS if "fixed" in BUGS[name]}
             results = [holds_when_fixed(bug, surveys) for bug in bugs.values()]
+            if not options.names:
+                results.append(holds_when_fixed(STATEFULSET, surveys))
         else:
             print("| Bug | Scenario | Seed | CPU time |\n|---|---|---:|---:|", flush=True)
             results = [find(names, options.quick, surveys) for names in by_scenario.values()]

@@ -60,7 +60,7 @@ struct Traffic {
 
 enum Protocol {
     Grpc(Box<Grpc>),
-    Http1(Http1),
+    Http1(Box<Http1>),
 }
 
 #[derive(Default)]
@@ -213,7 +213,7 @@ impl Traffic {
         let is_http2 = bytes.len() > 1 && bytes.iter().zip(PREFACE).all(|(byte, expected)| byte == expected);
         let protocol = self.protocol.get_or_insert_with(|| match is_http2 {
             true => Protocol::Grpc(Box::new(Grpc::new(calls.clone(), peer.clone()))),
-            false => Protocol::Http1(Http1::new(calls.clone(), peer.clone(), self.api)),
+            false => Protocol::Http1(Box::new(Http1::new(calls.clone(), peer.clone(), self.api))),
         });
         let cuts = match protocol {
             Protocol::Grpc(grpc) => grpc.sends(bytes),

@@ -34,10 +34,10 @@ spec:
   containers:
     - name: shell
       image: shell
-      command: [/app/bash, -c, "echo one; echo two; trap 'cat /tmp/hook; exit 3' TERM; sleep 1000 & wait"]
+      command: [/app/bash, -c, "echo one; echo two; trap 'cat /hook; exit 3' TERM; sleep 1000 & wait"]
       workingDir: /app/shared
-      lifecycle: { preStop: { exec: { command: [sh, -c, echo the hook has run >/tmp/hook] } } }
-      livenessProbe: { exec: { command: [test, "!", -e, /tmp/dead] }, periodSeconds: 1, failureThreshold: 2 }
+      lifecycle: { preStop: { exec: { command: [sh, -c, echo the hook has run >/hook] } } }
+      livenessProbe: { exec: { command: [test, "!", -e, /dead] }, periodSeconds: 1, failureThreshold: 2 }
       volumeMounts:
         - { name: shared, mountPath: /app/shared }
         - { name: settings, mountPath: /app/shared/settings }

@@ -38,7 +38,7 @@ done
 expect two kubectl logs web --container shell --tail 1
 
 echo 'The probes take the pod out of its Service, and restart a container with new files.'
-inside 'rm index.html; touch /tmp/dead'
+inside 'rm index.html; touch /dead'
 expect 'one two the hook has run' kubectl logs web --container shell --follow
 sleep 5
 expect refused fetch
