@@ -73,6 +73,11 @@ def shows(summary: dict[str, Any], bug: dict[str, Any]) -> bool:
     return summary["result"] == "violated" and bug["failure"] in summary["why"][0]
 
 
+def has_no_effect(summary: dict[str, Any]) -> bool:
+    """Whether the run has tried a listed fault that changed nothing. A sweep does not fail because of such a run."""
+    return "search" in summary and summary["result"] == "undecided" and "no fault took effect" in summary["why"][0]
+
+
 def find(names: list[str], is_quick: bool, surveys: str) -> bool:
     """Searches for bugs that share a scenario and a package. Returns whether all were found."""
     scenario = prepare(BUGS[names[0]], BUGS[names[0]]["package"])
@@ -94,14 +99,16 @@ def holds_when_fixed(bug: dict[str, Any], surveys: str) -> bool:
     begin = cpu_seconds()
     listed = simulate(surveys, "run", scenario, "--dry-run").stdout
     faults = len(re.findall(r"^ *\d+  ", listed, re.MULTILINE)) if "[search]" in scenario.read_text() else 0
-    results = scenario.with_suffix("")
-    done = simulate(surveys, "sweep", scenario, f"--seeds=1..{faults + MIXTURES}", "--jobs=2", f"--results={results}")
-    print(f"{bug['scenario']} with {bug['fixed']}, {cpu_seconds() - begin:.0f} CPU seconds:\n{done.stdout}", flush=True)
+    summaries = sweep(surveys, scenario, 1, faults + MIXTURES)
     # The version with this fix may still have other known bugs.
-    others = [other["failure"] for other in BUGS.values() if other["package"] == bug["fixed"]]
-    troubles = re.findall(r"^(?:VIOLATED|UNDECIDED) .*", done.stdout, re.MULTILINE)
-    are_known = all(any(failure in trouble for failure in others) for trouble in troubles)
-    return done.returncode == 0 or (done.returncode == 1 and are_known)
+    others = [other for other in BUGS.values() if other["package"] == bug["fixed"]]
+    failures = [summary for summary in summaries if summary["result"] != "holds" and not has_no_effect(summary)]
+    unknown = [summary for summary in failures if not any(shows(summary, other) for other in others)]
+    spent = cpu_seconds() - begin
+    print(f"{scenario}: {len(failures)} of {len(summaries)} runs fail, in {spent:.0f} CPU seconds", flush=True)
+    for summary in unknown:
+        print(f"FAILED seed {summary['seed']} shows no known bug: {summary['why'][0]}", flush=True)
+    return not unknown and len(summaries) == faults + MIXTURES
 
 
 def main() -> None:
